@@ -27,6 +27,10 @@ test: compiler ## run all tests, each against a private redis-server (fetched wh
 	server=$$(scripts/get-redis) && \
 	REDIS_SERVER="$$server" TMPDIR="$(TARGET)/tmp" cargo test --locked --no-fail-fast $(ARGS)
 
+.PHONY: test-built
+test-built: build ## run the tests on the optimised program, as users get it; ARGS for cargo
+	REDLOCK_RUN_BUILT="$(BINARY)" $(MAKE) test ARGS='--test tests $(ARGS)'
+
 # On each: the lock, and what is said about the server. Not what needs a newer Redis (clusters, Sentinels, TLS).
 LOCK = acl:: acquire:: check:: contention:: faults:: fencing:: foreign_keys:: holds:: lease_loss:: losses:: \
 	lost_replies:: nested:: passwords:: proxies:: refusals:: release:: renewal:: replies:: round_trips:: schedules:: \

@@ -30,6 +30,16 @@ fn a_closed_stderr_concerns_neither_the_lock_nor_the_job() {
     without_stderr(&server, "-n", "true").finish().expect_status(75);
 }
 
+/// Otherwise messages would be written to a connection, or to the descriptor that stops the renewer.
+#[test]
+fn no_descriptor_of_ours_takes_the_place_of_a_closed_stderr() {
+    let server = Server::start();
+    let mut run = without_stderr(&server, "", IGNORES_TERM);
+    run.job();
+    let stderr = std::fs::read_link(format!("/proc/{}/fd/2", run.pid())).expect("a descriptor");
+    assert_eq!(stderr.to_str(), Some("/dev/null"));
+}
+
 /// A run whose stderr is a pipe that is full and that nobody reads.
 fn with_full_stderr(server: &Server, options: &[&str], script: &str) -> (Running, PipeReader) {
     let (reader, mut writer) = std::io::pipe().expect("a pipe");

@@ -256,12 +256,12 @@ pub(super) fn close_all_but(mut keep: [i32; 3]) {
 /// Opens `/dev/null` on each of the descriptors 0 to 2 that is closed. Otherwise a connection to Redis would get that number,
 /// and messages for standard error would go there.
 pub(super) fn open_standard_descriptors() {
-    for fd in (0..3).filter(|fd| is_closed(*fd)) {
+    for _ in (0..3).filter(|fd| is_closed(*fd)) {
         // The lowest free number is used, so going up fills the holes. Where there is no /dev, the root directory does:
         // nothing can be written to it.
         let _ = open("/dev/null", OFlag::O_RDWR, Mode::empty())
             .or_else(|_| open("/", OFlag::O_PATH, Mode::empty()))
-            .map(|opened| debug_assert_eq!(opened.into_raw_fd(), fd));
+            .map(IntoRawFd::into_raw_fd);
     }
 }
 

@@ -17,8 +17,11 @@ use super::running::Running;
 use super::server::Server;
 use super::stalls;
 
-/// The program under test.
-pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_redlock-run");
+/// The program under test. `make test-built` names the optimised one.
+pub(crate) const PROGRAM: &str = match option_env!("REDLOCK_RUN_BUILT") {
+    Some(built) => built,
+    None => env!("CARGO_BIN_EXE_redlock-run"),
+};
 
 /// Every process of a run carries this variable, so that strays can be found by it.
 const MARK: &str = "TEST_RUN_MARK";
