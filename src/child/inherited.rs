@@ -14,7 +14,11 @@ use std::sync::OnceLock;
 #[link(name = "gcc_eh")]
 unsafe extern "C" {}
 
+/// The signals whose action this program changes: it ignores SIGPIPE, and needs SIGCHLD.
+pub(super) const CHANGED_SIGNALS: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
+
 struct Seen {
+    /// Of [`CHANGED_SIGNALS`].
     ignored_signals: Vec<i32>,
     /// Of the descriptors 0 to 2.
     closed: Vec<i32>,
@@ -27,7 +31,7 @@ static SEEN: OnceLock<Seen> = OnceLock::new();
 /// To be called first of all. Without this call, as in a test, everything counts as having been at its default.
 pub fn note() {
     let seen = Seen {
-        ignored_signals: (1..=libc::SIGRTMAX()).filter(|signal| sys::is_ignored(*signal)).collect(),
+        ignored_signals: CHANGED_SIGNALS.into_iter().filter(|signal| sys::is_ignored(*signal)).collect(),
         closed: (0..3).filter(|fd| sys::is_closed(*fd)).collect(),
         mask: SigSet::thread_get_mask().ok(),
         pid: std::process::id(),
@@ -39,6 +43,9 @@ pub fn note() {
 }
 
 pub fn was_ignored(signal: i32) -> bool {
+    if !CHANGED_SIGNALS.contains(&signal) {
+        return sys::is_ignored(signal);
+    }
     SEEN.get().is_some_and(|seen| seen.ignored_signals.contains(&signal))
 }
 

@@ -91,8 +91,7 @@ fn become_job(shared: SharedState, image: &mut Image, parent: Pid, group: Pid, w
         wrapper.send(Report::NotRun(EndReason::NeverStarted));
         return;
     }
-    // This program ignores SIGPIPE, and has set SIGCHLD to its default.
-    for signal in [libc::SIGPIPE, libc::SIGCHLD] {
+    for signal in inherited::CHANGED_SIGNALS {
         sys::set_ignored(signal, inherited::was_ignored(signal));
     }
     for fd in (0..3).filter(|fd| inherited::was_closed(*fd)) {

@@ -29,11 +29,7 @@ impl Signals {
     /// Blocks all signals in this thread and those it will start, and receives them from now on. A signal that was ignored
     /// when the process started stays ignored, here and in the job.
     pub fn install() -> io::Result<Self> {
-        let open: Vec<i32> = NEVER_CAUGHT
-            .into_iter()
-            .chain((1..=libc::SIGRTMAX()).filter(|signal| is_ignored(*signal)))
-            .collect();
-        let mask = sys::all_signals_but(&open);
+        let mask = sys::all_signals_but(&NEVER_CAUGHT);
         mask.thread_set_mask()?;
         Ok(Self(SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?))
     }
@@ -43,7 +39,10 @@ impl Signals {
     }
 
     fn take(&mut self) -> Option<Arrived> {
-        let info = self.0.read_signal().ok().flatten()?;
+        // The kernel also queues an ignored signal while it is blocked. SIGCHLD is needed whatever the caller did with it.
+        let is_wanted = |signal| signal == libc::SIGCHLD || !was_ignored(signal);
+        let mut queued = std::iter::from_fn(|| self.0.read_signal().ok().flatten());
+        let info = queued.find(|info| is_wanted(info.ssi_signo.cast_signed()))?;
         let sender = if info.ssi_code == libc::SI_KERNEL { None } else { Some(info.ssi_pid.cast_signed()) };
         Some(Arrived { signal: info.ssi_signo.cast_signed(), sender })
     }
@@ -65,11 +64,6 @@ impl Signals {
         }
         None
     }
-}
-
-/// Whether to leave `signal` ignored. SIGCHLD is needed whatever the caller did with it.
-fn is_ignored(signal: i32) -> bool {
-    was_ignored(signal) && signal != libc::SIGCHLD
 }
 
 impl Arrived {

@@ -58,5 +58,5 @@ pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> Order<'a> {
 pub fn erase(key: &Key) -> Order<'_> {
     // In a script, like all that made the lock: with min-replicas-to-write, Redis 6.2.6 may refuse a DEL outside of one.
     let script = "return redis.call('DEL', unpack(KEYS))";
-    Order { key, pack: Box::new(move |names| eval(script, key, &SideKey::ALL, names)) }
+    Order { key, pack: Box::new(move |names| eval(script.as_bytes(), key, &SideKey::ALL, names)) }
 }

@@ -38,7 +38,7 @@ impl Request for Acquire<'_> {
         wanted.extend(self.once_per.map(|_| SideKey::Tick));
         wanted.extend(self.newest.map(|_| SideKey::Newest));
         let side_keys = of_these(wanted, names);
-        let mut cmd = eval(&ACQUIRE, self.key, &side_keys, names);
+        let mut cmd = eval(ACQUIRE, self.key, &side_keys, names);
         cmd.arg(tokens(self.token, self.outer_runs)).arg(letters(&side_keys)).arg(millis(self.ttl));
         cmd.arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
         if let Some((period, age)) = self.once_per {
@@ -145,7 +145,7 @@ impl Request for Extend<'_> {
     type Reply = Ownership;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let mut cmd = eval(&EXTEND, self.key, &[], names);
+        let mut cmd = eval(EXTEND, self.key, &[], names);
         cmd.arg(tokens(self.token, self.outer_runs)).arg("").arg(millis(self.ttl));
         cmd
     }
@@ -206,7 +206,7 @@ impl Request for Repair<'_> {
         let fence = self.fencing.map(|_| SideKey::Fence);
         let newest = self.newest.map(|_| SideKey::Newest);
         let side_keys = of_these(fence.into_iter().chain(newest).collect(), names);
-        let mut cmd = eval(&SETTLE, self.key, &side_keys, names);
+        let mut cmd = eval(SETTLE, self.key, &side_keys, names);
         cmd.arg(self.value.token().to_string()).arg(letters(&side_keys)).arg(millis(self.ttl));
         cmd.arg(self.value.text()).arg(self.fencing.unwrap_or_default());
         if let Some(newest) = self.newest {
@@ -269,7 +269,7 @@ impl Request for Release<'_> {
             wanted.extend([SideKey::Last, SideKey::Tick, SideKey::Fence, SideKey::Runs]);
         }
         let side_keys = of_these(wanted, names);
-        let mut cmd = eval(&RELEASE, self.key, &side_keys, names);
+        let mut cmd = eval(RELEASE, self.key, &side_keys, names);
         cmd.arg(self.token.to_string()).arg(letters(&side_keys));
         if let Some(RunRecords { record, mark }) = self.records {
             cmd.arg(record.as_ref().map_or_else(|| "killed".to_owned(), json));

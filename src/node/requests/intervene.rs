@@ -17,7 +17,7 @@ impl Request for Stop<'_> {
     type Reply = bool;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let mut cmd = eval(&STOP, self.key, &[], names);
+        let mut cmd = eval(STOP, self.key, &[], names);
         cmd.arg(self.token.to_string()).arg("");
         cmd
     }
@@ -43,7 +43,7 @@ impl Request for Force<'_> {
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let side_keys = of_these(vec![SideKey::Wake], names);
-        let mut cmd = eval(&FORCE, self.key, &side_keys, names);
+        let mut cmd = eval(FORCE, self.key, &side_keys, names);
         cmd.arg(Token::random().to_string()).arg(letters(&side_keys)).arg(self.value);
         cmd
     }

@@ -7,7 +7,6 @@ use crate::lease::{Key, OuterRuns, SideKey, Token};
 use crate::node::hash_slot::side_key_in_cluster;
 use redis::Cmd;
 use serde::Serialize;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Which side keys we may use on a node, and their names there.
@@ -42,42 +41,50 @@ impl KeyNames {
     }
 }
 
-/// A script as it is sent: without comments.
-type Script = LazyLock<String>;
+/// A script as it is sent.
+type Script = &'static [u8];
 
-fn without_comments(source: &str) -> String {
-    let is_code = |line: &&str| !line.starts_with("--");
-    source.lines().map(str::trim_start).filter(is_code).collect::<Vec<_>>().join("\n")
+/// Removes indentation and comment lines while the program is compiled. Returns the rest, and its length.
+const fn without_comments<const N: usize>(mut source: &[u8]) -> ([u8; N], usize) {
+    let (mut code, mut length) = ([0; N], 0);
+    while !source.is_empty() {
+        source = source.trim_ascii_start();
+        let is_code = !matches!(source, [b'-', b'-', ..]);
+        while let [byte, rest @ ..] = source {
+            (code[length], source) = (*byte, rest);
+            length += is_code as usize;
+            if *byte == b'\n' {
+                break;
+            }
+        }
+    }
+    (code, length)
 }
 
 macro_rules! script {
-    ($file:literal) => {
-        LazyLock::new(|| {
-            without_comments(concat!(
-                include_str!("../scripts/common.lua"),
-                include_str!(concat!("../scripts/", $file, ".lua"))
-            ))
-        })
-    };
+    ($($file:literal),+) => {{
+        const SOURCE: &str = concat!($(include_str!(concat!("../scripts/", $file, ".lua"))),+);
+        static CODE: ([u8; SOURCE.len()], usize) = without_comments(SOURCE.as_bytes());
+        CODE.0.split_at(CODE.1).0
+    }};
 }
 
-pub(super) static ACQUIRE: Script = script!("acquire");
-pub(super) static EXTEND: Script = script!("extend");
-pub(super) static SETTLE: Script = script!("repair");
-pub(super) static RELEASE: Script = script!("release");
-pub(super) static PASS_ON: Script = script!("pass_on");
-pub(super) static STOP: Script = script!("stop");
-pub(super) static FORCE: Script = script!("force");
-pub(super) static LOOK: Script = script!("inspect");
-
-/// Without `common.lua`: this one does not look at the lock.
-pub(super) static PUT_BACK: Script =
-    LazyLock::new(|| without_comments(include_str!("../scripts/put_back.lua")));
+pub(super) static ACQUIRE: Script = script!("common", "acquire");
+pub(super) static EXTEND: Script = script!("common", "extend");
+pub(super) static SETTLE: Script = script!("common", "repair");
+pub(super) static RELEASE: Script = script!("common", "release");
+pub(super) static PASS_ON: Script = script!("common", "pass_on");
+pub(super) static STOP: Script = script!("common", "stop");
+pub(super) static FORCE: Script = script!("common", "force");
+pub(super) static LOOK: Script = script!("common", "inspect");
+pub(super) static PUT_BACK: Script = script!("put_back");
 
 /// Runs a script on the lock and some of its side keys.
-pub(super) fn eval(script: &str, key: &Key, side_keys: &[SideKey], names: &KeyNames) -> Cmd {
-    let only_reads = names.reads_only && script == LOOK.as_str();
-    let mut cmd = redis::cmd(if only_reads { "EVAL_RO" } else { "EVAL" });
+pub(super) fn eval(script: Script, key: &Key, side_keys: &[SideKey], names: &KeyNames) -> Cmd {
+    let only_reads = names.reads_only && script == LOOK;
+    // With room for the usual arguments: growing would copy the script.
+    let mut cmd = Cmd::with_capacity(16, script.len() + 512);
+    cmd.arg(if only_reads { "EVAL_RO" } else { "EVAL" });
     cmd.arg(script).arg(1 + side_keys.len()).arg(key.as_bytes());
     for side_key in side_keys {
         cmd.arg(names.name(key, *side_key));
@@ -120,7 +127,7 @@ mod tests {
         // Redis hashes the whole text with each request: 3 µs for a KiB.
         for script in [&ACQUIRE, &EXTEND, &SETTLE, &RELEASE, &PASS_ON, &LOOK] {
             assert!(script.len() < 4800, "{}", script.len());
-            assert!(!script.contains("--"));
+            assert!(!String::from_utf8_lossy(script).contains("--"));
         }
     }
 

@@ -52,7 +52,7 @@ pub enum Woken {
 
 /// Puts an element of another application back into the list that it was taken from.
 pub fn put_back<'a>(key: &'a Key, element: &'a [u8]) -> Order<'a> {
-    let pack = move |names: &KeyNames| eval(&PUT_BACK, key, &[SideKey::Wake], names).arg(element).take();
+    let pack = move |names: &KeyNames| eval(PUT_BACK, key, &[SideKey::Wake], names).arg(element).take();
     Order { key, pack: Box::new(pack) }
 }
 
@@ -60,7 +60,7 @@ pub fn put_back<'a>(key: &'a Key, element: &'a [u8]) -> Order<'a> {
 pub fn pass_on(key: &Key) -> Order<'_> {
     let side_keys = [SideKey::Wake];
     let pack = move |names: &KeyNames| {
-        let mut cmd = eval(&PASS_ON, key, &side_keys, names);
+        let mut cmd = eval(PASS_ON, key, &side_keys, names);
         cmd.arg(Token::random().to_string()).arg(letters(&side_keys)).take()
     };
     Order { key, pack: Box::new(pack) }
