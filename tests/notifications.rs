@@ -1,10 +1,12 @@
 //! Redis tells a run when its lock has changed, where it can and may: the run need not wait for its next renewal.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use crate::support::cluster::Cluster;
 use crate::support::jobs::{KEY, SLEEPS, sh};
+use crate::support::sentinels::{MASTER, Watched};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Run, Running, Server, wait_until};
+use crate::support::{Run, Running, Server, trials, wait_until};
 
 fn listeners(server: &Server) -> u64 {
     let info: String = server.redis.query(&["INFO", "clients"]);
@@ -33,6 +35,67 @@ fn a_lock_that_is_deleted_or_taken_ends_its_job_at_once() {
         server.redis.tell(&["DEL", KEY]);
         wait_until("nobody listens", SOON, || listeners(&server) == 0);
     }
+}
+
+/// Ends jobs with `stop`, and others by deleting their locks, and prints how soon they get TERM. Each run listens at `nodes`
+/// of the `servers`. To measure: `REDLOCK_TRIALS=50 make test-built ARGS='-- term_comes --nocapture --test-threads 1'`.
+fn time_term(servers: &[Server], nodes: u64, urls: &str, options: &[&str]) {
+    let job = "trap 'echo $EPOCHREALTIME; exit 0' TERM; echo $$; sleep 600 & wait";
+    let run = |words: [&[&str]; 3]| Run::without_url(words.concat()).env("REDLOCK_RUN_URL", urls);
+    let keys: Vec<String> = (0..2 * trials(1)).map(|number| format!("job-{number}")).collect();
+    let start = |key: &String| run([&["--key", key], options, &["--", "bash", "-c", job]]).spawn();
+    let runs: Vec<Running> = keys.iter().map(start).collect();
+    wait_until("all listen", SOON, || {
+        servers.iter().map(listeners).sum::<u64>() == nodes * keys.len() as u64
+    });
+    let mut times = [("stop", Vec::new()), ("DEL", Vec::new())];
+    for (number, (key, mut holder)) in keys.iter().zip(runs).enumerate() {
+        holder.job();
+        let (how, times) = &mut times[number % 2];
+        let began = UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
+        if *how == "stop" {
+            run([&["stop"], options, &[key]]).finish().any_output().expect_status(0);
+        } else {
+            // Replicas and the other masters of a cluster refuse it.
+            let deleted =
+                servers.iter().filter_map(|server| server.redis.try_query::<u64>(&["DEL", key]).ok());
+            assert_eq!(deleted.sum::<u64>(), nodes);
+        }
+        let outcome = holder.finish();
+        let termed = outcome.stdout_text().lines().nth(1).and_then(|line| line.parse::<f64>().ok());
+        times.push(termed.expect("the time of TERM") - began);
+        outcome.any_output().expect_status(if *how == "stop" { 0 } else { 79 });
+    }
+    for (how, mut times) in times {
+        times.sort_by(f64::total_cmp);
+        let median = times[times.len() / 2];
+        println!("{how}: TERM after {:.1} ms, the median of {}", median * 1e3, times.len());
+        assert!(median < 5.0, "{times:?}");
+    }
+}
+
+#[test]
+fn term_comes_at_once_on_one_node() {
+    let servers = [Server::start()];
+    time_term(&servers, 1, &servers[0].url(), &[]);
+}
+
+#[test]
+fn term_comes_at_once_on_three_nodes() {
+    let servers = [(); 3].map(|()| Server::start());
+    time_term(&servers, 3, &servers.each_ref().map(Server::url).join(" "), &[]);
+}
+
+#[test]
+fn term_comes_at_once_with_sentinel() {
+    let watched = Watched::start(2, None, None);
+    time_term(&watched.servers, 1, &watched.urls(), &["--sentinel", MASTER]);
+}
+
+#[test]
+fn term_comes_at_once_in_a_cluster() {
+    let cluster = Cluster::start(0);
+    time_term(&cluster.servers, 1, &cluster.url(0), &[]);
 }
 
 /// Each extends the lock that both have, and hears of the other.
