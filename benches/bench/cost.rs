@@ -1,5 +1,6 @@
 //! What one command costs: its time, and what does not drift with the machine.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -14,8 +15,12 @@ pub(crate) struct Cost {
     pub(crate) switches: i64,
 }
 
+/// With a shell's environment, not with cargo's: its `LD_LIBRARY_PATH` makes flock(1) and true(1) search for the C library in
+/// dozens of places, which a static program does not do. `LANG` stays, and flock(1) is faster without it.
 fn command(program: &str, args: &[String]) -> Command {
     let mut command = Command::new(program);
+    let is_usual = |name: &OsStr| ["HOME", "LANG", "LOGNAME", "PATH"].iter().any(|usual| name == *usual);
+    command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_usual(name)));
     command.args(args).env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null()).stdout(Stdio::null());
     command
 }

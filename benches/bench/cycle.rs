@@ -60,10 +60,12 @@ pub(crate) fn compare(server: &Server, rounds: usize) {
     let unix = Server::URL;
     let mut contenders = vec![
         Contender::new("/bin/true alone", []),
-        Contender::new(FLOCK, ["flock", "flock.lock"]),
+        // With its path, like the others: to search for it, std would start it in a slower way.
+        Contender::new(FLOCK, ["/usr/bin/flock", "flock.lock"]),
         Contender::new(FLOOR, [floor.as_str(), Server::SOCKET, "floor"]),
         Contender::new(GUARDED_FLOOR, [floor.as_str(), "-g", Server::SOCKET, "guarded"]),
         Contender::new(GUARDED, [program, "--url", unix, "--key", "unix", "--"]),
+        Contender::new("the same, a line that clap reads", [program, "--url", unix, "--key=clap", "--"]),
         Contender::new(TCP, [program, "--url", &tcp, "--key", "tcp", "--"]),
         Contender::new(TLS, [program, "--url", &tls, "--cacert", Server::CERTIFICATE, "--key", "tls", "--"]),
         Contender::new(UNGUARDED, [program, "--no-guard", "--url", unix, "--key", "bare", "--"]),

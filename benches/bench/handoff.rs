@@ -21,6 +21,9 @@ const SIZES: [(u32, u32); 4] = [(1, 300), (20, 30), (200, 5), (2000, 1)];
 /// What each waiter does under the lock.
 const HOLD: Duration = Duration::from_micros(500);
 
+/// For how long the requests of idle waiters are counted. They ask most often in the first ten seconds.
+const WATCHED: Duration = Duration::from_secs(5);
+
 /// When somebody got the lock, and when it began to give it back.
 type Turn = (Instant, Instant);
 
@@ -28,20 +31,26 @@ type Turn = (Instant, Instant);
 pub(crate) fn show(server: &Server) {
     println!("\nHand-off: from the holder's release until the next of the waiters has the lock;");
     println!("each holds it for {HOLD:?}. Requests are EVAL and BLPOP as sent by clients.");
-    println!("{:38}{:>8}{:>8}{:>10}", "", "median", "p90", "requests");
+    println!("{:38}{:>8}{:>8}{:>10}{:>26}", "", "median", "p90", "requests", "a second, while all wait");
+    let requests = || f64::from(server.calls("eval") + server.calls("blpop"));
     for (waiters, rounds) in SIZES {
         server.ask("CONFIG RESETSTAT");
-        let mut times: Vec<Duration> = (0..rounds).flat_map(|_| round(server, waiters)).collect();
-        let requests = server.calls("eval") + server.calls("blpop");
-        let requests = f64::from(requests) / f64::from(waiters * rounds);
+        let mut times: Vec<Duration> = (0..rounds).flat_map(|_| round(server, waiters, || ())).collect();
+        let each = requests() / f64::from(waiters * rounds);
+        let mut idle = 0.0;
+        round(server, waiters, || {
+            server.ask("CONFIG RESETSTAT");
+            thread::sleep(WATCHED);
+            idle = requests() / WATCHED.as_secs_f64();
+        });
         times.sort_unstable();
         let name = if waiters == 1 { "1 waiter".to_owned() } else { format!("{waiters} waiters") };
-        println!("{name:38}{:>8.2}{:>8.2}{requests:>10.1}", median(&times), p90(&times));
+        println!("{name:38}{:>8.2}{:>8.2}{each:>10.1}{idle:>26.0}", median(&times), p90(&times));
     }
 }
 
 /// One holder, then each of the waiters once. Returns the times between release and acquisition.
-fn round(server: &Server, waiters: u32) -> Vec<Duration> {
+fn round(server: &Server, waiters: u32, while_all_wait: impl FnOnce()) -> Vec<Duration> {
     let turns = Mutex::new(Vec::new());
     let (mut nodes, held) = take();
     thread::scope(|scope| {
@@ -60,6 +69,7 @@ fn round(server: &Server, waiters: u32) -> Vec<Duration> {
             assert!(began.elapsed() < Duration::from_secs(60), "all waiters block");
             thread::sleep(Duration::from_millis(1));
         }
+        while_all_wait();
         let first: Turn = (Instant::now(), give_back(&mut nodes, &held));
         turns.lock().expect("no waiter panics").push(first);
     });

@@ -1,55 +1,71 @@
-//! What many holders cost while their jobs run and nothing happens: Redis in requests, and their host in processor time.
+//! What holders cost while their jobs run and nothing happens: Redis in requests, their host in processor time and memory.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::server::Server;
 
-const HOLDERS: usize = 1000;
-
-/// Longer than the pause between two renewals.
-const WATCHED: Duration = Duration::from_secs(20);
-
-/// A tick of the times in `/proc`.
-const TICK_MS: u64 = 10;
+/// Three renewals of the default lease.
+const WATCHED: Duration = Duration::from_millis(24_700);
 
 pub(crate) fn show(server: &Server) {
-    let job = ["--", "sleep", "600"];
-    let start = |number: usize| -> Child {
-        let key = format!("holder-{number}");
-        let args = ["--url", Server::URL, "--key", &key].into_iter().chain(job);
-        let mut command = Command::new(crate::cycle::program());
-        command.args(args).env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null());
-        command.spawn().expect("redlock-run can be run")
-    };
-    let mut holders: Vec<Child> = (0..HOLDERS).map(start).collect();
-    // Until each of them has started to renew its lease.
-    sleep(Duration::from_secs(15));
-    server.ask("CONFIG RESETSTAT");
-    let (began, before) = (Instant::now(), processor_time());
-    sleep(WATCHED);
-    let requests = f64::from(server.calls("eval")) / began.elapsed().as_secs_f64();
-    let used = processor_time().saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64() * 1e3;
-    println!(
-        "\n{HOLDERS} holders while their jobs sleep: {requests:.0} requests a second, and {used:.0} ms of processor time"
-    );
-    for holder in &mut holders {
-        // KILL, so that they do not all report to Redis at once: their guards end the jobs.
-        let _ = holder.kill().and_then(|()| holder.wait());
+    println!("\nHolders while their jobs sleep: requests and milliseconds of processor time a second;");
+    println!("KiB of memory (PSS) for each wrapper with its guard");
+    println!("{:38}{:>8}{:>11}{:>8}", "", "requests", "processor", "memory");
+    let program = crate::cycle::program();
+    row(server, "1 holder", &program, 1);
+    row(server, "1000 holders", &program, 1000);
+    if let Some(old) = std::env::var("OLD").ok().filter(|old| !old.is_empty()) {
+        row(server, "1000 holders, OLD", &old, 1000);
     }
-    sleep(Duration::from_secs(2));
 }
 
-/// Of all processes that are called like ours.
-fn processor_time() -> Duration {
-    let processes = fs::read_dir("/proc").expect("/proc").flatten();
-    let stats = processes.filter_map(|entry| fs::read_to_string(entry.path().join("stat")).ok());
-    let ours = stats.filter(|stat| stat.contains("(redlock-"));
-    let used = ours.filter_map(|stat| {
-        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
-    });
-    Duration::from_millis(used.sum::<u64>() * TICK_MS)
+fn row(server: &Server, name: &str, program: &str, count: u32) {
+    let start = |number: u32| {
+        let mut command = Command::new(program);
+        command.args(["--url", Server::URL, "--key", &format!("holder-{number}"), "--", "sleep", "120"]);
+        command.env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null());
+        command.spawn().expect("redlock-run can be run")
+    };
+    let holders: Vec<Child> = (0..count).map(start).collect();
+    // Until each of them has started to renew its lease.
+    sleep(Duration::from_secs(10));
+    let program = fs::canonicalize(program).ok();
+    let mut processes = entries("/proc".into());
+    processes.retain(|process| fs::read_link(process.join("exe")).ok() == program);
+    let threads: Vec<_> = processes.iter().flat_map(|process| entries(process.join("task"))).collect();
+    let nanos_before = sum(&threads, "schedstat", "");
+    server.ask("CONFIG RESETSTAT");
+    sleep(WATCHED);
+    let requests = f64::from(server.calls("eval")) / WATCHED.as_secs_f64();
+    let used = (sum(&threads, "schedstat", "") - nanos_before) / 1e6 / WATCHED.as_secs_f64();
+    let memory = sum(&processes, "smaps_rollup", "Pss:") / f64::from(count);
+    println!("{name:38}{requests:>8.2}{used:>11.2}{memory:>8.0}");
+    for mut holder in holders {
+        // SAFETY: the pid is that of a child which has not been reaped.
+        unsafe { libc::kill(holder.id().cast_signed(), libc::SIGTERM) };
+        holder.wait().expect("a child");
+    }
+}
+
+fn entries(folder: PathBuf) -> Vec<PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+/// Adds up the first number after `label` in the `file` of each folder.
+fn sum(folders: &[PathBuf], file: &str, label: &str) -> f64 {
+    let number = |folder: &PathBuf| -> Option<f64> {
+        fs::read_to_string(folder.join(file))
+            .ok()?
+            .split_once(label)?
+            .1
+            .split_whitespace()
+            .next()?
+            .parse()
+            .ok()
+    };
+    folders.iter().filter_map(number).sum()
 }

@@ -1,5 +1,5 @@
 //! `make bench`: what a run costs beside flock(1), a C program and the redis-cli idiom; how fast a
-//! lock passes from one waiter to the next; what one holder needs in memory, and a thousand of them in requests.
+//! lock passes from one waiter to the next; what idle holders cost.
 //!
 //! No limits are enforced: the machine it runs on decides the absolute figures, so read the ratios,
 //! which come from one and the same run. `ROUNDS` (default 1000) sets the length of the first table.
@@ -9,7 +9,6 @@ mod cycle;
 mod handoff;
 mod holders;
 mod light;
-mod memory;
 mod server;
 mod table;
 
@@ -34,7 +33,6 @@ fn main() -> ExitCode {
     cycle::compare(&server, rounds);
     cycle::compare_nodes(rounds);
     handoff::show(&server);
-    memory::show();
     holders::show(&server);
     ExitCode::SUCCESS
 }
