@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use clap::Parser as _;
+use redlock_run::cli::{RunArgs, plain_run};
+
 use crate::support::jobs::{KEY, on_a_short_lease, raw, sh};
+use crate::support::rng::Rng;
 use crate::support::run::PROGRAM;
 use crate::support::{Run, Server};
 
@@ -203,4 +207,28 @@ fn version_prints_a_constant_name() {
     let link = dir.path().join("other-name");
     std::os::unix::fs::symlink(PROGRAM, &link).expect("a link");
     Run::of(&link, ["--version"]).finish().stdout(&shown).expect_status(0);
+}
+
+#[test]
+fn the_fast_path_reads_a_line_as_clap_does_or_not_at_all() {
+    let options =
+        "-k --key -t --ttl -w --wait -E --slots -u --url -n --nonblock -q --quiet --no-guard -v --key=a";
+    let options: Vec<&str> = options.split(' ').collect();
+    let values = ["job", "", "a b", "a,b", "=1", "status", "help", "5", "-", "-5", "--"];
+    let (mut rng, mut read) = (Rng::new(19, 0), 0);
+    for _ in 0..20_000 {
+        let mut words = vec!["redlock-run"];
+        for end in [Some("--"), None] {
+            for _ in 0..rng.number(0..5) {
+                words.push(rng.one_of(&options));
+                words.extend(rng.chance(70).then(|| rng.one_of(&values)));
+            }
+            words.extend(end);
+        }
+        let Some(fast) = plain_run(&words[1..].iter().map(Into::into).collect::<Vec<_>>()) else { continue };
+        let slow = RunArgs::try_parse_from(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+        assert_eq!(format!("{fast:?}"), format!("{slow:?}"), "{words:?}");
+        read += 1;
+    }
+    assert!(read > 300, "{read}");
 }

@@ -26,7 +26,7 @@ const VERSION: &str = match option_env!("REDLOCK_RUN_VERSION") {
 };
 
 /// Options of a run.
-#[derive(Debug, Parser)]
+#[derive(Debug, Default, Parser)]
 #[command(
     name = "redlock-run",
     version = VERSION,

@@ -2,17 +2,20 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `slips` | what somebody meant by a wrong command line |
+//! | `slips` | hints for common mistakes in a command line |
+//! | `plain` | a fast path for the usual line of a run |
 //! | `verbs`, `args` | options and help |
 //!
-//! A verb is one only as the first word; otherwise everything from the first word that is no option on
-//! belongs to the command, whatever it looks like. So there are two parsers.
+//! Only the first word can be a verb. In a run, the command begins at the first word that is not an option, even if that
+//! word is `status`. So runs and verbs have a parser each.
 
 mod args;
+mod plain;
 mod slips;
 mod verbs;
 
 pub use args::{OutputArgs, RunArgs, ServerArgs};
+pub use plain::plain_run;
 pub use slips::incomplete;
 pub use verbs::{AcquireArgs, CheckArgs, ReleaseArgs, Shell, StatusArgs, StopArgs, Verb};
 
@@ -40,9 +43,8 @@ struct Everything {
 pub enum Invocation {
     /// A command under a lock.
     Run(Box<RunArgs>),
-    /// Something else.
     Verb(Box<Verb>),
-    /// What can stand at the cursor: completion scripts ask with the words of the line.
+    /// A completion script asks for the candidates at the end of these words.
     Complete(Vec<String>),
     /// `--help`, `--version`: a text for standard output.
     Text(String),
@@ -50,6 +52,9 @@ pub enum Invocation {
 
 /// Reads the words after the program's name.
 pub fn parse(words: &[OsString]) -> Result<Invocation, UserError> {
+    if let Some(run) = plain_run(words) {
+        return Ok(Invocation::Run(run.into()));
+    }
     if words.first().is_some_and(|word| word == "complete") {
         let rest = words.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
         return Ok(Invocation::Complete(rest.collect()));
@@ -78,13 +83,11 @@ fn is_verb(word: &OsString) -> bool {
 }
 
 /// The whole command line, for documentation that is generated from it.
-#[must_use]
 pub fn command() -> clap::Command {
     Everything::command()
 }
 
 /// The options of a run alone.
-#[must_use]
 pub fn run_command() -> clap::Command {
     RunArgs::command()
 }
