@@ -45,31 +45,26 @@ pub(super) fn environment(
     our_pid: Option<u32>,
 ) -> Vec<Entry> {
     let names_us = |entry: &CStr| {
-        let (name, value) = split(entry);
-        let number = std::str::from_utf8(value).ok().and_then(|value| value.strip_prefix('=')?.parse().ok());
-        name.ends_with(b"PID") && number.is_some() && number == our_pid
+        let number = || entry.to_str().ok()?.split_once('=')?.1.parse().ok();
+        name(entry).ends_with(b"PID") && our_pid.is_some() && number() == our_pid
     };
-    let listens = caller.iter().any(|entry| split(entry).0 == b"LISTEN_PID" && names_us(entry));
-    let is_dropped = |name: &[u8]| {
-        name == FENCING
-            || name == LISTEN_PIDFDID && listens
-            || additions.iter().any(|addition| split(addition).0 == name)
-    };
-    let kept = caller.iter().filter(|entry| !is_dropped(split(entry).0));
-    let mut entries: Vec<Entry> = kept
-        .map(|entry| match split(entry) {
-            (name, _) if names_us(entry) => Entry::WithPid([name, b"=", &[0; ROOM_FOR_PID]].concat()),
-            _ => Entry::Text(Cow::Borrowed(entry)),
-        })
-        .collect();
+    let listens = caller.iter().any(|entry| names_us(entry) && name(entry) == b"LISTEN_PID");
+    let mut dropped = vec![FENCING];
+    dropped.extend(additions.iter().map(|addition| name(addition)).chain(listens.then_some(LISTEN_PIDFDID)));
+    let mut entries = Vec::with_capacity(caller.len() + additions.len());
+    for entry in caller.iter().filter(|entry| !dropped.contains(&name(entry))) {
+        entries.push(if names_us(entry) {
+            Entry::WithPid([name(entry), b"=", &[0; ROOM_FOR_PID]].concat())
+        } else {
+            Entry::Text(Cow::Borrowed(entry))
+        });
+    }
     entries.extend(additions.into_iter().map(|addition| Entry::Text(Cow::Owned(addition))));
     entries
 }
 
-/// The name, and `=` with the value.
-fn split(entry: &CStr) -> (&[u8], &[u8]) {
-    let bytes = entry.to_bytes();
-    bytes.split_at(bytes.iter().position(|byte| *byte == b'=').unwrap_or(bytes.len()))
+fn name(entry: &CStr) -> &[u8] {
+    entry.to_bytes().split(|byte| *byte == b'=').next().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -61,7 +61,9 @@ impl Plan {
         // Made before the fork: the child must not allocate. If another thread held the allocator's lock at the fork, the
         // child would wait for it for ever.
         let added = self.shared.additions();
-        let mut image = Image::new(self.argv, environment(&sys::raw_environment(), added, inherited::pid()));
+        let image = Image::new(self.argv, environment(&sys::raw_environment(), added, inherited::pid()));
+        // Never freed: after the fork, the kernel would copy each page that the allocator writes to.
+        let mut image = std::mem::ManuallyDrop::new(image);
         // SAFETY: the child makes system calls alone, until it executes something or ends.
         match unsafe { fork()? } {
             ForkResult::Parent { child } => Ok(child),

@@ -59,6 +59,7 @@ impl Tls {
     }
 
     /// Begins to speak TLS on a connection to `host`.
+    #[inline(never)] // Otherwise runs without TLS pay for its large stack frame with page faults.
     pub(super) fn on(&self, socket: Socket, host: &str) -> io::Result<TlsStream> {
         let name = self.name.clone().map_or_else(|| ServerName::try_from(host.to_owned()), Ok);
         let name = name.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
@@ -93,6 +94,7 @@ impl Write for TlsStream {
 }
 
 impl Read for TlsStream {
+    #[inline(never)] // See `Tls::on`.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.session.reader().read(buffer) {
