@@ -95,7 +95,7 @@ fn a_missing_password_is_77_at_once() {
 fn a_password_for_a_redis_without_one_is_to_be_taken_away() {
     let server = Server::start();
     let outcome = sh(&server, &["-n"], "echo ran").env("REDISCLI_AUTH", PASSWORD).finish();
-    outcome.stderr_contains("hint: it has no password: give none").expect_status(77);
+    outcome.stderr_contains("hint: this Redis has no password: remove yours").expect_status(77);
 }
 
 /// A Redis that does not know AUTH repeats what it does not know.

@@ -84,7 +84,7 @@ fn a_certificate_that_is_signed_by_itself_is_answered_with_the_option_that_takes
             sh(&server, &["--url", &url, "--cacert", &files.file(authority)], "echo ran").finish()
         };
         run("ca.crt")
-            .stderr_contains("its certificate is signed by itself")
+            .stderr_contains("its certificate is self-signed")
             .stderr_contains("hint: copy it from the server, and name it with --cacert FILE")
             .expect_status(77);
         run(&format!("{name}.crt")).stdout("ran\n").expect_status(0);
@@ -106,7 +106,7 @@ fn a_server_can_want_a_certificate_of_ours() {
         let ours = ["--cert", &files.file("rsa.crt"), "--cert-key", &files.file("rsa.key")];
         run(&ours).stdout("ran\n").expect_status(0);
         let ours = ["--cert", &files.file("itself.crt"), "--cert-key", &files.file("itself.key")];
-        run(&ours).stderr_contains("it refuses us").expect_status(77);
+        run(&ours).stderr_contains("the server rejected the TLS connection").expect_status(77);
         assert!(!server.redis.exists(KEY));
     }
 }

@@ -37,7 +37,7 @@ fn a_key_with_a_character_that_nobody_sees_is_64_and_the_character_is_named() {
         ("de\u{1b}ploy", "has the control character \\x1b in it"),
         ("deploy\u{a0}", "ends with the character \\u{a0}"),
         ("\u{feff}deploy", "begins with a byte order mark"),
-        ("\"deploy\"", "stands in quotes"),
+        ("\"deploy\"", "is enclosed in quotes"),
     ] {
         for args in [["--key", key, "--", "true"], ["acquire", "--ttl", "1m", key]] {
             Run::on(&server, args).finish().stderr_contains(named).expect_status(64);

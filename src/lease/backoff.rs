@@ -1,9 +1,9 @@
-//! Pauses between tries: growing, capped, jittered.
+//! Pauses between retries: exponential, capped, with jitter.
 
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A pause that doubles up to a cap, each drawn from ±25 % so that a fleet does not move in step.
+/// A pause that doubles up to a cap. Each pause varies by ±25 % so that hosts do not retry in step.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     first: Duration,
@@ -12,7 +12,6 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Starts at `first` and grows to `cap`.
     pub const fn new(first: Duration, cap: Duration) -> Self {
         Self { first, next: first, cap }
     }
@@ -23,7 +22,6 @@ impl Backoff {
         pause
     }
 
-    /// Back to the first pause, after a success.
     pub const fn reset(&mut self) {
         self.next = self.first;
     }
@@ -41,7 +39,7 @@ pub fn random_below(limit: u32) -> u32 {
 
 /// `duration` × U(0, 1).
 pub fn up_to(duration: Duration) -> Duration {
-    // 64 of the 122 random bits of a UUID; the only use of randomness besides tokens.
+    // The low half of a UUID: two fixed bits, then 62 random ones.
     let (_, low) = Uuid::new_v4().as_u64_pair();
     #[allow(clippy::cast_precision_loss)]
     let unit = (low << 2) as f64 / u64::MAX as f64;

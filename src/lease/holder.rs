@@ -6,8 +6,8 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
-/// Longest value that is written, in bytes. Scripts show the first KiB of what stands at the key, into which the mark of
-/// `redlock-run stop` must fit as well.
+/// Longest value that we write, in bytes. Scripts return only the first KiB of a value, and the flag that `redlock-run
+/// stop` adds must fit too.
 pub const LONGEST_VALUE: usize = 1000;
 
 /// Longest note, in characters.
@@ -16,8 +16,7 @@ pub const LONGEST_NOTE: usize = 200;
 /// Longest host, user or program name that is put into the value, in characters.
 const LONGEST_NAME: usize = 64;
 
-/// Who holds a lock, as the value tells it. Only the program's base name is given, never its
-/// arguments: they carry secrets.
+/// The holder of a lock, as stored in its value. The command's arguments are omitted because they may contain secrets.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Holder {
     /// `user@host`.
@@ -29,7 +28,7 @@ pub struct Holder {
     /// Base name of the command.
     #[serde(default)]
     pub program: String,
-    /// When it was acquired, by that host's clock, RFC 3339 in UTC.
+    /// When the lock was acquired, by the holder's clock: RFC 3339 in UTC.
     #[serde(default)]
     pub since: String,
     /// What the user gave with `--note`.
@@ -38,7 +37,7 @@ pub struct Holder {
     /// What the user gave with `--slots`, if that is more than one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<u32>,
-    /// For a lock that nobody renews: how long it lasts. Only its token tells that.
+    /// The TTL of a lock that is not renewed (`redlock-run acquire`). Stored only as the expiry time in the token.
     #[serde(skip)]
     pub lasts: Option<Duration>,
 }
@@ -50,8 +49,8 @@ struct Value {
     holder: Holder,
 }
 
-/// The text that stands at the key while an attempt of ours holds it alone. Scripts look for the token in it;
-/// runs inside ours add theirs behind it.
+/// The value that one attempt stores at the key. Scripts search it for the token; nested runs append their tokens to
+/// ours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockValue {
     token: Token,
@@ -97,7 +96,7 @@ impl Holder {
         format!("{holder} (pid {}, {})", self.pid, escape(self.program.as_bytes()))
     }
 
-    /// The same with `since` in whole seconds, for scripts: jq's `fromdate` and strptime(3) take no fraction.
+    /// Truncates `since` to whole seconds: jq's `fromdate` and strptime(3) accept no fraction.
     pub fn in_whole_seconds(mut self) -> Self {
         if let Ok(since) = DateTime::parse_from_rfc3339(&self.since) {
             self.since = since.to_utc().to_rfc3339_opts(SecondsFormat::Secs, true);
@@ -105,24 +104,21 @@ impl Holder {
         self
     }
 
-    /// For how long it has been held at `now`; `None` when the clocks disagree or the text is no time.
+    /// How long the lock has been held at `now`; `None` if `since` is invalid or in the future.
     pub fn held_for(&self, now: SystemTime) -> Option<Duration> {
         now.duration_since(self.since()?).ok()
     }
 
-    /// When it was acquired.
     pub fn since(&self) -> Option<SystemTime> {
         DateTime::parse_from_rfc3339(&self.since).ok().map(SystemTime::from)
     }
 }
 
 impl LockValue {
-    /// The token of the attempt.
     pub const fn token(&self) -> Token {
         self.token
     }
 
-    /// The text at the key.
     pub fn text(&self) -> &[u8] {
         &self.text
     }
@@ -144,7 +140,7 @@ pub fn holders_token(value: &[u8]) -> Option<Token> {
 }
 
 impl Seen {
-    /// Reads what stands at a key (at most its first KiB).
+    /// Parses the first KiB of the value of a lock.
     pub fn parse(value: &[u8]) -> Self {
         match serde_json::from_slice::<Value>(value) {
             Ok(value) => Self::Run(value.holder),

@@ -2,24 +2,23 @@
 
 use std::fmt;
 
-/// The Redis key of a lock, byte for byte what the user typed: no hidden prefix, so that
-/// `redis-cli GET job` shows the lock `job`, and other lock libraries exclude us on the same key.
+/// The Redis key of a lock, exactly as the user typed it. Without a hidden prefix, `redis-cli GET job` shows the lock
+/// `job`, and other lock libraries can compete for the same key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(Vec<u8>);
 
 /// Why a text cannot be a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyError {
-    /// Redis would take it, but it is a mistake.
+    /// Redis would accept an empty key, but it is almost certainly a mistake.
     Empty,
-    /// The same; a listing could not show it.
+    /// Too long to show in a listing.
     TooLong,
-    /// It has something about it that does not show, and that another host's key may lack: two locks instead of one.
-    /// Holds what.
+    /// The key has stray characters, which the string describes. Another host's key may lack them, giving two locks
+    /// instead of one.
     Unseen(String),
-    /// It ends like a side key of another lock, and would be touched by that lock's clean-up.
+    /// The key ends like a side key of another lock, whose runs could overwrite or delete it.
     Reserved {
-        /// The suffix that is taken.
         suffix: String,
         /// The lock whose side key it would be.
         lock: Vec<u8>,
@@ -39,21 +38,21 @@ impl fmt::Display for KeyError {
     }
 }
 
-/// Most bytes of a key.
+/// Maximum length of a key, in bytes.
 const LONGEST: usize = 1024;
 
-/// Suffixes that are followed by a number: a further slot of a lock, which is a lock itself, and a side key with the
-/// number that puts it beside its lock in a cluster.
+/// Reserved suffixes that a number follows: the extra slots of `--slots`, and the wake-up list in a cluster, where the
+/// number selects the hash slot.
 const RESERVED_NUMBERED: [&str; 2] = [":slot:", ":wake:"];
 
-/// Suffixes that no side key has yet. What a later release stores beside a lock takes one of them, and no other: a name that people
-/// may have given to a lock cannot be taken from them. (The first release deletes `:holds` with each run.)
+/// Suffixes reserved for future side keys. New side keys must use one of these, because users may already have locks
+/// with any other suffix. (The first version deletes `:holds` on every run.)
 const SPARE: [&str; 2] = [":intent", ":holds"];
 
-/// A key that belongs to a lock besides its own.
+/// An additional Redis key that belongs to the lock `K`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SideKey {
-    /// `K:wake`, a list: the wake-ups that wake waiters. Lives one second.
+    /// `K:wake`, a list: a release pushes an element to wake one waiter. Lives one second.
     Wake,
     /// `K:fence`, a counter: the last fencing token. Lives seven days after its last use.
     Fence,
@@ -71,7 +70,7 @@ impl SideKey {
     /// All, in the order in which scripts get them.
     pub const ALL: [Self; 6] = [Self::Wake, Self::Fence, Self::Last, Self::Tick, Self::Newest, Self::Runs];
 
-    /// The letter that tells a script which side key a key is.
+    /// The letter that identifies this side key to a script.
     pub const fn letter(self) -> u8 {
         match self {
             Self::Wake => b'w',
@@ -115,7 +114,7 @@ impl Key {
         Ok(Self(bytes))
     }
 
-    /// Like [`Self::new`], for the name of a lock that exists: a further slot has the name that `status` shows.
+    /// Like [`Self::new`], but also accepts the name of a slot (`K:slot:2`), as `status` shows it.
     pub fn of_existing(bytes: Vec<u8>) -> Result<Self, KeyError> {
         match Self::new(bytes) {
             Err(KeyError::Reserved { suffix, lock }) if suffix.starts_with(":slot:") => {
@@ -125,19 +124,18 @@ impl Key {
         }
     }
 
-    /// A lock for a trial, whatever it is called.
+    /// A key for a trial lock. The name is not validated.
     pub const fn scratch(name: Vec<u8>) -> Self {
         Self(name)
     }
 
-    /// Stands for all keys, in the line that grants rights.
+    /// A placeholder for "all keys" in an `ACL SETUSER` hint.
     pub fn any() -> &'static Self {
         static ANY: Key = Key(Vec::new());
         &ANY
     }
 
-    /// The lock to which a name found in Redis belongs, if that is the name of such a side key: also a further slot of
-    /// another lock.
+    /// If `name` is one of the `side_keys` of a lock or slot, returns that lock or slot.
     pub fn lock_of(name: &[u8], side_keys: &[SideKey]) -> Option<Self> {
         let digits = name.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
         let stem = if digits == 0 { name } else { name[..name.len() - digits].strip_suffix(b":")? };
@@ -150,7 +148,7 @@ impl Key {
         &self.0
     }
 
-    /// The lock of slot `number`, from 1. The first one is the lock itself, so that a plain run keeps it out.
+    /// The key of slot `number`, counted from 1. Slot 1 is the lock itself, so a run without `--slots` occupies it.
     pub fn slot(&self, number: u32) -> Self {
         if number <= 1 {
             self.clone()
@@ -159,14 +157,13 @@ impl Key {
         }
     }
 
-    /// The lock that this one is a slot of, or itself.
+    /// The key without its `:slot:N` suffix, if it has one.
     pub fn without_slot(&self) -> Self {
         let digits = self.0.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
         let stem = self.0[..self.0.len() - digits].strip_suffix(b":slot:").filter(|_| digits > 0);
         stem.map_or_else(|| self.clone(), |lock| Self(lock.to_vec()))
     }
 
-    /// The name of a side key.
     pub fn side_key(&self, side_key: SideKey) -> Vec<u8> {
         [&self.0, side_key.suffix().as_bytes()].concat()
     }
@@ -179,7 +176,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// What a key has that comes from the file it was read from, rather than from whoever chose the name.
+/// Describes stray whitespace, control characters or quotes in a key. They usually come from the file it was read from.
 fn unseen(key: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(key);
     let at_an_end = |c: &char| c.is_whitespace() || *c == '\u{feff}';
@@ -192,7 +189,7 @@ fn unseen(key: &[u8]) -> Option<String> {
         Some(format!("has {} in it", name(c)))
     } else {
         let in_quotes = key.len() > 1 && first == last && matches!(first, Some('"' | '\''));
-        in_quotes.then(|| "stands in quotes, as docker run --env-file leaves them around a value".to_owned())
+        in_quotes.then(|| "is enclosed in quotes (docker run --env-file does not remove them)".to_owned())
     }
 }
 
@@ -202,7 +199,7 @@ fn name(c: char) -> String {
         '\n' => "a line feed".to_owned(),
         '\t' => "a tab".to_owned(),
         ' ' => "a space".to_owned(),
-        '\u{feff}' => "a byte order mark, as some editors put it before a text".to_owned(),
+        '\u{feff}' => "a byte order mark, which some editors add at the start of a file".to_owned(),
         c if c.is_control() => {
             format!("the control character {}", crate::escape::escape(c.to_string().as_bytes()))
         }
@@ -234,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn companions_of_other_locks_are_refused() {
+    fn side_keys_of_other_locks_are_refused() {
         for key in [
             "job:wake",
             "job:fence",
@@ -257,13 +254,13 @@ mod tests {
     }
 
     #[test]
-    fn companions_are_the_key_and_a_suffix() {
+    fn a_side_key_is_the_key_and_a_suffix() {
         let key = Key::new(b"{a}b".to_vec()).unwrap();
         assert_eq!(key.side_key(SideKey::Wake), b"{a}b:wake");
     }
 
     #[test]
-    fn a_slot_knows_its_lock() {
+    fn without_slot_returns_the_key_of_the_lock() {
         for name in ["job", "job:slot:", "job7"] {
             let key = Key::new(name.into()).unwrap();
             assert!((1..13).all(|number| key.slot(number).without_slot() == key), "{name}");

@@ -1,7 +1,6 @@
-//! The vocabulary of the lock, pure: names, values and all arithmetic on the times of a lease.
+//! Names, stored values and time arithmetic of a lock.
 //!
-//! Nothing here talks to Redis, to a process or to a clock; every rule that can be stated without
-//! them is stated, and tested, here.
+//! This module uses no Redis, process or clock. Every rule that needs none of them is implemented and tested here.
 
 mod backoff;
 mod holder;

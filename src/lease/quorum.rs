@@ -1,12 +1,12 @@
 //! When enough nodes agree.
 
-/// What the nodes of a lock have said to a yes-or-no question so far.
+/// The yes and no votes of the nodes so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Votes {
     /// All nodes that were configured, whether they can be reached or not.
     pub nodes: usize,
     pub yes: usize,
-    /// Said no, or can say nothing else any more.
+    /// Nodes that voted no or can no longer vote yes.
     pub no: usize,
 }
 
@@ -17,7 +17,7 @@ impl Votes {
         nodes / 2 + 1
     }
 
-    /// Whether a majority said yes; `None` while both are possible.
+    /// Whether a majority voted yes; `None` while undecided.
     pub const fn outcome(self) -> Option<bool> {
         let majority = Self::majority(self.nodes);
         if self.yes >= majority {
@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn the_outcome_is_told_as_soon_as_it_is_certain_and_never_changes() {
+    fn the_outcome_is_returned_as_soon_as_it_is_certain() {
         for nodes in 1..=7 {
             for yes in 0..=nodes {
                 for no in 0..=nodes - yes {

@@ -1,27 +1,25 @@
-//! What is remembered of a lock's last completed run.
+//! Records of completed runs.
 
 use super::Holder;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
-/// The last run, as it stands beside the lock. Nothing depends on it: `status` shows it.
+/// A completed run, as stored at `K:last` and `K:runs`. Only `status` uses it; locking does not depend on it.
 ///
-/// `records` in `src/run/mod.rs` makes it. For a run that was killed `release.lua` does, from the value of the lock: what both need
-/// belongs into [`Holder`].
+/// `records` in `src/run/mod.rs` builds it. For a killed run, `release.lua` builds it from the lock's value, so fields
+/// that both cases need belong in [`Holder`].
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Record {
-    /// Its fencing token: a later run's record is never replaced by that of an earlier one. Scripts read it, so it
-    /// stands first.
+    /// The fencing token, which keeps an earlier run from overwriting a later run's record. Scripts expect this field
+    /// first.
     pub fencing: u64,
     /// When it ended, in milliseconds since 1970.
     pub ended: u64,
     #[serde(flatten)]
     pub end: RunEnd,
-    /// Who ran it, and since when.
     #[serde(flatten)]
     pub holder: Holder,
-    /// If it failed: when the last run before it that went well ended, in milliseconds since 1970. Redis adds that when it
-    /// stores the record.
+    /// For a failed run: when the last successful run ended, in milliseconds since 1970. `release.lua` adds this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub succeeded: Option<u64>,
 }
@@ -29,14 +27,13 @@ pub struct Record {
 /// The newest run that was started with `--newest`.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Newest {
-    /// Its number. Scripts read it, so it stands first.
+    /// Scripts expect this field first.
     #[serde(rename = "newest")]
     pub number: u64,
     #[serde(flatten)]
     pub holder: Holder,
 }
 
-/// How a run ended.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
 pub enum RunEnd {
@@ -50,7 +47,7 @@ pub enum RunEnd {
     Killed(bool),
 }
 
-/// What Redis tells in milliseconds since 1970. Later than this no time can be shown.
+/// Converts milliseconds since 1970, capped at the end of the year 9999 so that the time can be formatted.
 pub fn moment(ms: u64) -> SystemTime {
     const END_OF_9999: u64 = 253_402_300_799_000;
     SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(END_OF_9999))
@@ -66,18 +63,18 @@ impl Record {
         moment(self.ended)
     }
 
-    /// When the last run that went well ended, in milliseconds since 1970: this one, or one before it.
+    /// When the last successful run (this or an earlier one) ended, in milliseconds since 1970.
     pub fn last_success(&self) -> Option<u64> {
         self.succeeded.max((self.end == RunEnd::Status(0)).then_some(self.ended))
     }
 
-    /// The runs that several nodes, or several slots, have recorded: each once, the newest first.
+    /// Merges records from several nodes or slots: one for each run, the newest first.
     pub fn merged(mut records: Vec<Self>) -> Vec<Self> {
-        // Of a run that was told to have lost its lock, some nodes may know only how its command ended.
+        // Prefer the record that says "lost": other nodes may have only the exit status of the same run.
         records.sort_by_key(|record| record.end != RunEnd::Lost(true));
         let mut merged: Vec<Self> = Vec::new();
         for record in records {
-            // A node's clock says when a killed run ended, so that differs.
+            // Compare only the holder: each node stamps the end of a killed run with its own clock.
             if merged.iter().all(|known| known.holder != record.holder) {
                 merged.push(record);
             }
@@ -109,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_listed_once_whatever_each_node_knows_of_it() {
+    fn differing_records_of_one_run_are_merged() {
         let run = |pid: u32, ended: u64, end: RunEnd| {
             let holder = Holder::new("root", "web1", pid, "report", None);
             Record { fencing: 1, ended, end, holder, succeeded: None }

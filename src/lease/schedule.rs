@@ -1,29 +1,28 @@
-//! What a completed tick leaves in Redis: for the other runs of that tick, and for monitoring, which asks whether the next one
-//! was missed.
+//! The record of a completed tick. Other runs of the same tick use it to skip the command, and monitoring uses it to
+//! detect a missed tick.
 //!
-//! `--once-per` tells the shortest time between two ticks. Many lines also pause, at night or at weekends. So the marks keep
-//! the last pauses, and a line may pause again where it did so a week or a day before.
+//! `--once-per` gives the shortest time between two ticks, but many schedules also pause at night or at weekends. The
+//! record therefore keeps the recent pauses, and a pause is expected again a day or a week later.
 
 use super::tick::millis;
 use super::{Holder, Period, Tick};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// So many pauses are kept: two a day for a week.
+/// How many pauses a record keeps: two a day for a week.
 const MOST_PAUSES: usize = 14;
 
-/// Scripts read so many bytes of a mark.
+/// How many bytes of a tick record the scripts read.
 const LONGEST_MARK: usize = 1100;
 
 const DAY: u64 = 24 * 3600;
 
-/// What a completed run leaves for the others of its tick.
+/// The last completed tick, as stored at `K:tick`.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct TickRecord {
-    /// When that was.
     #[serde(flatten)]
     pub tick: Tick,
-    /// What [`fingerprint`](super::fingerprint) gives for its command.
+    /// The [`fingerprint`](super::fingerprint) of the command.
     pub command: u64,
     #[serde(flatten)]
     pub holder: Holder,
@@ -32,7 +31,7 @@ pub struct TickRecord {
 }
 
 impl TickRecord {
-    /// The text that is stored.
+    /// The JSON to store. Drops the oldest pauses until scripts can read all of it.
     pub fn text(mut self) -> String {
         loop {
             let text = serde_json::to_string(&self).unwrap_or_default();
@@ -43,20 +42,20 @@ impl TickRecord {
     }
 }
 
-/// How often a line runs.
+/// How often a scheduled command runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Schedule {
-    /// The period in milliseconds. The second release does not write it.
+    /// The period in milliseconds. Missing in records written by the second version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     period: Option<u64>,
-    /// Gaps that were longer, the newest first: when the run before the gap was asked for, in seconds since 1970, and how many
-    /// seconds later the next one was.
+    /// Gaps longer than the period, the newest first: (request time of the run before the gap, in seconds since 1970;
+    /// length in seconds).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pauses: Vec<(u64, u64)>,
 }
 
 impl Schedule {
-    /// What is known when a run was asked for at `asked`, after the one that has left `before`.
+    /// The schedule to store for a run requested at `requested_at`. `before` is the previous tick record.
     pub fn after(before: Option<&TickRecord>, period: Period, asked: u64) -> Self {
         let mut pauses = Vec::new();
         if let Some(before) = before {
@@ -70,20 +69,20 @@ impl Schedule {
         Self { period: Some(millis(period.length())), pauses }
     }
 
-    /// The shortest time between two ticks, if the mark tells it.
+    /// The shortest time between two ticks, if the record has it.
     pub fn period(&self) -> Option<Period> {
         self.period.filter(|period| *period > 0).map(|period| Period::new(Duration::from_millis(period)))
     }
 
-    /// When the next tick is due, after the run that was asked for at `asked`; in milliseconds since 1970. The last run of the
-    /// lock began at `began`: somebody may have started it by hand, which leaves no mark.
+    /// When the next tick is due after the one requested at `requested_at`, in milliseconds since 1970. `began` is the
+    /// start of the lock's latest run, which may be a manual run that wrote no tick record.
     pub fn due(&self, period: Period, asked: u64, began: u64) -> u64 {
         let [length, apart] = [period.length(), period.apart()].map(millis);
         let pause = |days: u64| {
             let before = |from: u64| from.saturating_add(days * DAY).saturating_mul(1000);
             self.pauses.iter().find(|(from, _)| asked.abs_diff(before(*from)) <= apart + 1000)
         };
-        // Months differ in length.
+        // For periods over a week, use the longest known gap, because months differ in length.
         let longest = || {
             let is_rare = period.length().as_secs() > 7 * DAY;
             self.pauses.iter().filter(|_| is_rare).max_by_key(|(_, length)| *length)
@@ -106,8 +105,8 @@ mod tests {
 
     const HOUR: u64 = 3600;
 
-    /// Plays six weeks of a line that runs at `times` (seconds after midnight) on the days that `runs` tells. Gives the days on
-    /// which a tick was called overdue, although the line was done each time.
+    /// Simulates six weeks of runs at `times` (seconds after midnight) on the days that `runs` selects. Returns the
+    /// days on which a tick was wrongly considered overdue.
     fn false_alarms(period: u64, times: &[u64], runs: fn(u64) -> bool) -> Vec<u64> {
         let period = Period::new(Duration::from_secs(period));
         let (mut last, mut alarms): (Option<TickRecord>, _) = (None, Vec::new());
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_mark_can_be_read_by_scripts() {
+    fn the_longest_tick_record_can_be_read_by_scripts() {
         let wide = "𝄞".repeat(100);
         let holder = Holder::new(&wide, &wide, u32::MAX, &wide, None);
         let tick = Tick { asked: 1 << 41, phase: Some(1 << 41), steady: 4 };

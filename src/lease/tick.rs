@@ -1,30 +1,30 @@
-//! One run per tick of a crontab over many hosts.
+//! `--once-per`: one run per tick (one firing of a crontab line) across many hosts.
 //!
-//! The same line fires on every host, a little earlier here and later there. The first host runs the command, and
-//! leaves a mark that says when its run was *asked for* (by the server's clock, when that process began) and when the
-//! next tick begins. A run that was asked for before that belongs to the same tick, and is done.
+//! The same line fires on every host at slightly different times. The first host runs the command and stores a tick
+//! record with two times: when its run was *requested* (the start of the process, by the server's clock), and when the
+//! next tick begins. A run requested before the next tick begins is skipped.
 //!
-//! Most runs are started by the schedule, but some come late, since their host was off, or are started by hand. They
-//! must not take the next tick away. So the marks learn when the line fires: by runs that are whole periods apart.
-//! Where that never happens (a line with gaps of 4, 6 and 14 hours), each run counts as one on time.
+//! Some runs are off schedule, because their host was down or a user started them. They must not cause the next tick to
+//! be skipped. So the record learns the schedule from runs that are whole periods apart. If no runs ever are (say, with
+//! gaps of 4, 6 and 14 hours), every run counts as on time.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// By how much two hosts may differ: a share of the period, the time that is enough in any case, and the most that is
-/// needed: summer time moves a tick by an hour.
+/// How far apart hosts may start the same tick: (divisor of the period, lower bound, upper bound). The upper bound
+/// covers daylight saving time, which moves a tick by an hour.
 const APART: (u32, Duration, Duration) = (4, Duration::from_secs(30), Duration::from_secs(90 * 60));
 
-/// Two runs fit if they are whole periods apart, but for this share of one.
+/// Two runs *fit* if they are whole periods apart, give or take the period (at most a day) divided by this.
 const FITS: u64 = 64;
 
-/// Lines that run less often than daily do so at the same time of a day.
+/// Schedules with a longer period still fire at the same time of day.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// A mark is kept for so long at least: a line for working days must not forget its schedule over a holiday.
+/// Minimum TTL of a tick record, so that a weekday schedule is not forgotten over a holiday.
 const MEMORY: Duration = Duration::from_secs(35 * 24 * 3600);
 
-/// A period: the shortest time between two ticks of the line.
+/// The shortest time between two ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period(Duration);
 
@@ -38,24 +38,25 @@ impl Period {
         self.0
     }
 
-    /// By how much two hosts may differ: a tick begins this long before its time.
+    /// How far apart hosts may start the same tick. A tick begins this long before its scheduled time.
     pub fn apart(self) -> Duration {
         (self.0 / APART.0).max(APART.1.min(self.0 / 2)).min(APART.2)
     }
 
-    /// What a run that was asked for at `asked` leaves, after the one that has left `before`.
+    /// The tick to store for a run requested at `requested_at`. `before` is the previous tick.
     ///
     /// | this run came | then the next tick begins |
     /// |---|---|
-    /// | first of all, perhaps started by hand | soon: only runs that come within [`Self::apart`] belong to it |
+    /// | with no previous tick, perhaps started by hand | soon: only runs that come within [`Self::apart`] are skipped |
     /// | whole periods after the last run, or when the schedule says | one period after this run |
     /// | at another time | when the schedule says; if that is not known, three quarters of a period after this run |
     pub fn tick(self, asked: u64, before: Option<&Tick>) -> Tick {
         let [period, apart, day] = [self.0, self.apart(), DAY].map(millis);
         let Some(before) = before else { return Tick { asked, phase: Some(asked + apart), steady: 0 } };
-        // Two gaps of "0 8,12,18 * * *" never fit one after the other, and a daily line always runs at the same time.
+        // Below a day, require repeated fits: one gap of "0 8,12,18 * * *" can fit by chance, but not two in a row. A
+        // daily line always runs at the same time, so one fit is enough.
         let is_known = before.steady >= if period < day { 3 } else { 1 };
-        // That of a longer period says nothing.
+        // Ignore a phase that was stored with a longer period.
         let schedule = before.phase.filter(|phase| is_known && *phase <= before.asked + period);
         let fits = |tick: u64| {
             let distance = period.min(day);
@@ -76,13 +77,13 @@ impl Period {
         }
     }
 
-    /// How long a mark is kept.
+    /// The TTL of a tick record.
     pub fn memory(self) -> Duration {
         (self.0 * 2).max(MEMORY)
     }
 }
 
-/// How long `asked` is after the last of the moments that are whole `period`s from `tick`.
+/// (`requested_at` − `tick`) modulo `period`, never negative.
 fn since(tick: u64, asked: u64, period: u64) -> u64 {
     (asked.cast_signed() - tick.cast_signed()).rem_euclid(period.cast_signed()).cast_unsigned()
 }
@@ -91,27 +92,26 @@ pub(super) fn millis(length: Duration) -> u64 {
     u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// When a tick's run was asked for, and what is known of the schedule since then. All times are in milliseconds of the
-/// server's clock. Scripts read the first two members, so they stand first.
+/// When a tick's run was requested, and the schedule learned so far. Times are milliseconds on the server's clock.
+/// Scripts expect the first two fields in this order.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Tick {
-    /// When the run was asked for.
     #[serde(rename = "tick")]
     pub asked: u64,
-    /// When the next tick begins. The first releases neither write nor read it.
+    /// When the next tick begins. Early versions neither write nor read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<u64>,
-    /// 0: no two runs were whole periods apart yet; up to 4: more and more have come when the schedule says.
+    /// Confidence in the schedule, from 0 (no two runs have been whole periods apart yet) to 4.
     #[serde(default)]
     pub steady: u8,
 }
 
-/// A number for a command line, of the base names of its words: a rollout changes `/releases/41/bin/report`, but not
-/// `report`. (FNV-1a: it must be the same in every build; the words themselves may be secret.)
+/// Hashes the base names of a command line's words: a rollout changes `/releases/41/bin/report`, but not `report`. The
+/// words may be secret, so only the hash is stored. FNV-1a gives the same result in every build.
 pub fn fingerprint<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     let base = |word: &'a [u8]| word.rsplit(|byte| *byte == b'/').next().unwrap_or(word);
     let bytes = words.into_iter().flat_map(|word| base(word).iter().chain(&[0]));
-    // A double holds 53 bits: scripts must not round it.
+    // Keep 53 bits, so that scripts can hold the hash in a double without rounding.
     bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     }) >> 11
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_that_cannot_be_is_not_followed() {
+    fn a_phase_more_than_a_period_ahead_is_ignored() {
         let day = Period::new(Duration::from_secs(86_400));
         for phase in [u64::MAX, 1_000_000_000_000 + 2 * 86_400_000] {
             let before = Tick { asked: 1_000_000_000_000, phase: Some(phase), steady: 4 };
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_known_again_after_a_rollout_and_told_from_others() {
+    fn a_fingerprint_ignores_directories_but_not_arguments() {
         let of = |line: &'static str| fingerprint(line.split(' ').map(str::as_bytes));
         assert_eq!(of("/releases/41/bin/report --full"), of("/releases/42/bin/report --full"));
         assert_ne!(of("report --full"), of("report"));

@@ -1,4 +1,4 @@
-//! The token: what makes one acquisition attempt's value different from every other.
+//! Tokens, which identify one attempt to acquire a lock.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -13,24 +13,23 @@ pub struct Token(Uuid);
 /// The bits of a UUID that hold its version.
 const VERSION: u128 = 0xf << 76;
 
-/// Those that hold a time in [`Token::running_out`]: the last ones, since messages show the first.
+/// The bits in which [`Token::running_out`] stores the expiry time: the last ones, since messages show the first.
 const TIME: u128 = (1 << 48) - 1;
 
 impl Token {
-    /// A token that no other attempt has.
     pub fn random() -> Self {
         Self(Uuid::new_v4())
     }
 
-    /// The same for a lock that nobody renews: whoever has the token can tell when it runs out, also without Redis.
+    /// A token for a lock that is not renewed. It embeds the expiry time, which can then be read without Redis.
     pub fn running_out(at: SystemTime) -> Self {
         let since_1970 = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
         let random = Uuid::new_v4().as_u128() & !TIME & !VERSION;
-        // Version 8 leaves it to us what the other bits mean.
+        // UUID version 8 is for custom layouts.
         Self(Uuid::from_u128(random | since_1970 & TIME | 8 << VERSION.trailing_zeros()))
     }
 
-    /// When its lock runs out, if it was made to tell that.
+    /// The expiry time, if the token was made by [`Self::running_out`].
     pub fn runs_out(self) -> Option<SystemTime> {
         let since_1970 = u64::try_from(self.0.as_u128() & TIME).ok()?;
         (self.0.get_version_num() == 8).then(|| SystemTime::UNIX_EPOCH + Duration::from_millis(since_1970))
@@ -68,13 +67,13 @@ impl fmt::Debug for Token {
     }
 }
 
-/// The outer runs, as `REDLOCK_RUN_HELD` lists them: `TOKEN:FENCING` with a space between two,
-/// the outermost first. Where one of them holds the wanted lock, this run shares it.
+/// The runs that this run is nested in, as `REDLOCK_RUN_HELD` lists them: space-separated `TOKEN:FENCING`, the
+/// outermost first. If one of them holds the lock, this run shares it.
 #[derive(Clone, Debug, Default)]
 pub struct OuterRuns(Vec<(Token, Option<u64>)>);
 
 impl OuterRuns {
-    /// Reads the variable. What is not of that form is left out.
+    /// Parses the variable, ignoring malformed entries.
     pub fn parse(text: &str) -> Self {
         let run = |word: &str| {
             let (token, fencing) = word.split_once(':')?;
@@ -83,22 +82,20 @@ impl OuterRuns {
         Self(text.split(' ').filter_map(run).collect())
     }
 
-    /// These runs and one more inside them.
+    /// Returns a copy with one more, innermost run.
     pub fn and(&self, token: Token, fencing: Option<u64>) -> Self {
         Self(self.0.iter().copied().chain([(token, fencing)]).collect())
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The tokens alone, for the script that looks for them.
+    /// The space-separated tokens, as scripts expect them.
     pub fn tokens(&self) -> String {
         self.0.iter().map(|(token, _)| token.to_string()).collect::<Vec<_>>().join(" ")
     }
 
-    /// The fencing token of one of them, unless it has none.
     pub fn fencing(&self, token: Token) -> Option<u64> {
         self.0.iter().find(|(one, _)| *one == token).and_then(|(_, fencing)| *fencing)
     }
@@ -129,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_runs_around_are_read_as_they_are_written() {
+    fn outer_runs_survive_formatting_and_parsing() {
         let (outer, inner) = (Token::random(), Token::random());
         let outer_runs = OuterRuns::default().and(outer, Some(7)).and(inner, None);
         assert_eq!(outer_runs.to_string(), format!("{outer}:7 {inner}:"));
@@ -139,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_run_is_left_out() {
+    fn malformed_outer_runs_are_ignored() {
         let token = Token::random();
         for text in
             ["", "x", ":", "a:1", &token.to_string(), &format!("{}:1", token.to_string().to_uppercase())]

@@ -1,8 +1,8 @@
 //! All arithmetic on lease times.
 //!
-//! A lease counts from just **before** the request that got it was sent: Redis cannot have started
-//! its clock earlier. Counted back from its end come an allowance for drift, a margin in which the kernel clears
-//! killed processes away (`kill_at`), and a grace in which the job may clean up (`term_at`).
+//! A lease counts from just **before** the request that got it was sent: Redis cannot have started its clock earlier.
+//! Three intervals are subtracted from its end, in turn: an allowance for clock drift (giving `valid_until`), a margin
+//! for the kernel to tear down killed processes (`kill_at`), and a grace period for the job to clean up (`term_at`).
 
 use crate::clock::BootTime;
 use std::time::Duration;
@@ -13,25 +13,25 @@ pub const SHORTEST_TTL: Duration = Duration::from_millis(100);
 /// Longest TTL: a holder that vanished must not block the fleet for longer.
 pub const LONGEST_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// Between SIGKILL and the end of the lease; tearing 2 GiB of memory down takes 60–120 ms.
+/// Minimum and maximum time between SIGKILL and the end of the lease. Freeing 2 GiB of memory takes 60–120 ms.
 const MARGIN: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(500));
 
 /// Longest default grace between SIGTERM and SIGKILL when a lease runs out.
 const LONGEST_GRACE: Duration = Duration::from_secs(5);
 
-/// So many renewals fit in before the job has to be told to end.
+/// How many renewal intervals fit into a lease before the job gets SIGTERM.
 const RENEWALS: u32 = 3;
 
 /// Longest pause between two renewals, so that a lost lock is noticed in time under long leases.
 const LONGEST_RENEWAL: Duration = Duration::from_secs(30);
 
-/// Shortest pause between two renewals that replicas have to confirm, unless the lease is shorter than usual.
+/// [`Timing::with_replicas`] does not shorten the renewal interval below this. A short TTL still can.
 const SHORTEST_WITH_REPLICAS: Duration = Duration::from_millis(250);
 
-/// What one try to renew may take when the lease is over and there is nothing to lose.
+/// Timeout of a renewal after the lease has expired.
 const LATE_TRY: Duration = Duration::from_secs(1);
 
-/// Shortest that one try to renew may take.
+/// Minimum timeout of a renewal.
 const SHORTEST_TRY: Duration = Duration::from_millis(5);
 
 /// The lengths that follow from the TTL and `--kill-after`.
@@ -48,10 +48,10 @@ pub struct Timing {
     longest_renewal: Duration,
 }
 
-/// One granted lease: until when it may be trusted and what happens before.
+/// The deadlines of one granted lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// Just before the request was sent that got it.
+    /// Just before the successful request was sent.
     pub since: BootTime,
     /// The next renewal is due.
     pub renew_at: BootTime,
@@ -59,7 +59,7 @@ pub struct Lease {
     pub valid_until: BootTime,
     /// The job gets SIGKILL.
     pub kill_at: BootTime,
-    /// The job gets SIGTERM; a reply that comes later is no acquisition any more.
+    /// The job gets SIGTERM. A grant that arrives after this does not count.
     pub term_at: BootTime,
 }
 
@@ -75,16 +75,15 @@ impl Timing {
         Self { ttl, grace, longest_renewal: LONGEST_RENEWAL }
     }
 
-    /// The same for a lock that counts only when replicas have it too.
+    /// Renews more often, for a lock that replicas must confirm.
     ///
-    /// When one of them dies, no renewal counts until most masters of a cluster call it failed, which takes 20 s by default;
-    /// nor for 17 s after a planned failover by Sentinels, until the old master follows the new one. With the last renewal
-    /// shortly before, that fits into a lease of 30 s.
+    /// When a replica dies, renewals fail until most masters of the cluster mark it as failed: 20 s by default. They
+    /// also fail for 17 s after a planned Sentinel failover, until the old master follows the new one. A 30 s lease
+    /// survives both only if it was renewed shortly before.
     pub fn with_replicas(self) -> Self {
         Self { longest_renewal: (self.ttl / 15).max(SHORTEST_WITH_REPLICAS), ..self }
     }
 
-    /// How long Redis keeps the key.
     pub const fn ttl(&self) -> Duration {
         self.ttl
     }
@@ -122,13 +121,12 @@ impl Timing {
         }
     }
 
-    /// How long guard and kernel have between SIGKILL and the end of the lease before something
-    /// else has to be tried: half of the margin.
+    /// How long the guard and the kernel get to kill the job before the wrapper steps in.
     pub fn half_margin(&self) -> Duration {
         self.margin() / 2
     }
 
-    /// After the first failed renewal the next try follows at once, then after this, and then after twice as long each time.
+    /// The pause before the second retry of a renewal (the first is immediate). It doubles with each failure.
     pub const fn first_retry(&self) -> Duration {
         Duration::from_millis(100)
     }
@@ -140,10 +138,10 @@ impl Timing {
 }
 
 impl Lease {
-    /// How long one try to renew may take at `now`, besides what the network timeouts allow: half of what is
-    /// left until the job has to be told to end, so that there is time for another.
+    /// The timeout of a renewal sent at `now`; the network timeouts apply as well.
     ///
-    /// After that moment, where the job may go on: all that is left of the lease; after its end, a second.
+    /// Before `term_at` it is half of the time until then, which leaves room for a retry. After `term_at` (if the job
+    /// may continue) it is the rest of the lease, and after the lease one second.
     pub fn longest_try(&self, now: BootTime) -> Duration {
         let left = if now < self.term_at { self.term_at.after(now) / 2 } else { self.valid_until.after(now) };
         if left.is_zero() { LATE_TRY } else { left.max(SHORTEST_TRY) }
@@ -202,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_try_takes_half_of_what_is_left() {
+    fn a_renewal_times_out_after_half_of_the_remaining_time() {
         let lease = Timing::new(Duration::from_secs(30), None).lease(ZERO); // TERM at 24.198 s
         assert_eq!(ms(lease.longest_try(ZERO)), 12_099);
         assert_eq!(ms(lease.longest_try(lease.term_at - Duration::from_millis(1))), 5);

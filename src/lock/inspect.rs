@@ -8,8 +8,8 @@ use crate::node::{
 };
 use std::collections::BTreeSet;
 
-/// What stands at the key on a majority of the nodes, and what its runs have left at `side_keys`, as the node knows it that has
-/// seen the latest. Nothing stands there (`none`) also where nobody has what would keep another run from a majority.
+/// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
+/// `side_keys`. If no value has a majority, the key counts as absent (type `none`).
 pub fn inspect(
     nodes: &mut Nodes,
     key: &Key,
@@ -21,7 +21,7 @@ pub fn inspect(
     if !first.as_ref().is_err_and(|fault| fault.kind == FaultKind::Denied(Denied::Key)) {
         return Ok(first);
     }
-    // The user may only read, or not know how the last run ended; or both.
+    // The user may lack write permission, access to `K:last`, or both.
     for (reads_only, wants_last) in [(true, true), (false, false), (true, false)] {
         nodes.read_only(reads_only);
         if !wants_last {
@@ -55,7 +55,7 @@ fn look_once(
         let fact = format!("too few nodes answer, {majority} needed");
         return Ok(Err(fault_of(&fact, nodes.count(), faults)));
     }
-    // A node that was away may be the only one that has forgotten a success.
+    // Check all nodes: the one with the newest record may have been down during the last success.
     let succeeded = found.iter().filter_map(|one| one.last.as_ref()?.last_success()).max();
     let last = found.iter().filter_map(|one| one.last.clone()).max_by_key(|last| last.fencing);
     let last = last.map(|last| Record { succeeded, ..last });
@@ -66,7 +66,7 @@ fn look_once(
     Ok(Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown }))
 }
 
-/// All locks that are like `pattern`: of those that somebody has taken lately, unless with `--no-trace`.
+/// Lists the recently used locks that match `pattern`. Locks used only with `--no-trace` are not found.
 pub fn list(
     nodes: &mut Nodes,
     pattern: &[u8],

@@ -1,46 +1,44 @@
-//! The lock: acquire, keep, release.
+//! Acquiring, renewing and releasing the lock.
 //!
 //! # Theory of operation
 //!
-//! *One* key in Redis is the lock; who set it, with a value that nobody else can have, holds it until
-//! its TTL runs out or the release that names its token deletes it. Four rules carry everything else:
+//! The lock is one Redis key. A run sets it to a value with a unique token, and holds the lock until the TTL expires or
+//! a release with that token deletes the key. The design rests on four rules:
 //!
-//! 1. **A token per attempt.** Each request that may set the key has a token of its own. A reply that
-//!    is lost leaves the outcome unknown; the attempt is then taken back (a release that names its token)
-//!    and the next try has a new token. No late or repeated message can hit another attempt's lock.
-//! 2. **Validity on our own clock.** A lease counts from before the request was sent
-//!    ([`crate::lease::Lease`]). A reply that comes when the lease is nearly over is no acquisition.
-//! 3. **Lost, unknown and refused are different.** Only a definite answer from a master ("not yours")
-//!    means *lost*. Silence and errors mean *unknown*: the renewer goes on trying, and the clock decides.
-//! 4. **A majority of the nodes decides**, of one as of five: there is no path of its own for a single
-//!    Redis. A round ends when its outcome is certain, whatever the others would say.
+//! 1. **A token per attempt.** If a reply is lost, the outcome is unknown. We then undo the attempt by releasing its
+//!    token, and retry with a new one. So no late or repeated request can affect another attempt's lock.
+//! 2. **Validity on our own clock.** A lease counts from before the request was sent ([`crate::lease::Lease`]). A grant
+//!    that arrives when the lease is nearly over does not count.
+//! 3. **Lost is not the same as unknown.** Only a definite reply from a master ("not yours") means *lost*. After
+//!    timeouts and errors the state is *unknown*, and the renewer retries until the lease runs out.
+//! 4. **A majority of the nodes decides.** A single Redis uses the same code as five. A round (one request to all
+//!    nodes) ends as soon as the remaining replies cannot change its outcome.
 //!
-//! [`Acquisition`] runs in the caller's thread, in front of the job, and can be interrupted at every point. Then
-//! a [`Renewer`] thread takes the nodes and extends the lease until it is stopped, when it gives them back for
-//! [`release`](release()). The renewer never touches the job: it notes each lease where the job's
-//! parents see it, and tells the main thread its [`LeaseEvent`].
+//! [`Acquisition`] runs in the caller's thread before the job starts, and can be interrupted at any point. A
+//! [`Renewer`] thread then owns the connections and extends the lease; stopping it returns them for
+//! [`release`](release()). The renewer never touches the job: it publishes each lease to the wrapper and the guard, and
+//! sends [`LeaseEvent`]s to the main thread.
 //!
-//! Waiters block on a *wake-up*, a list element that the release leaves. It wakes one of them; it is a
-//! hint and no ownership, everybody who wakes asks for the lock like all others. A dead waiter, a lost
-//! wake-up or a holder that leaves none (another tool) costs one bounded pause.
+//! Waiters block on a list, to which a release pushes a *wake-up*. That wakes one waiter, which must still compete for
+//! the lock. A dead waiter, a lost wake-up or a holder that pushes none (another tool) costs one bounded pause.
 //!
-//! # Runs inside a run
+//! # Nested runs
 //!
-//! The value at the key begins with the tokens of *all* runs that hold the lock. A run finds the tokens of those
-//! around it in its environment ([`crate::lease::OuterRuns`]); where one of them stands at the key, it adds its own
-//! and shares the lock. The release takes one token out, and the last one frees the lock. A set of tokens, not a
-//! counter: adding and removing can be repeated, so a lost reply is simply asked for again.
+//! The value begins with the tokens of *all* runs that hold the lock. A run reads the tokens of its outer runs from the
+//! environment ([`crate::lease::OuterRuns`]). If the value contains one of them, the run adds its own and shares the
+//! lock. A release removes one token; removing the last frees the lock. Unlike a counter, a set of tokens makes both
+//! operations idempotent, so they can be retried after a lost reply.
 //!
 //! # Several nodes
 //!
-//! - *Split votes.* Runs that ask at once may each get some of the nodes. They give them back, and ask again after
-//!   a random time that begins at zero: the first one then has all nodes before the second asks.
-//! - *Fencing tokens.* Each node has a counter of its own. The largest number that one of them gave is told to all
-//!   (`settle`) before it counts, so whoever comes next gets a larger one, whichever majority answers.
-//! - *A node that forgets* says "not ours". While a majority still has the lock, the renewer restores it there; until
-//!   then that "no" stands. When more nodes say no than a majority can spare, the lock is lost.
-//! - *A hung node* still has our request in its socket. What takes the lock back is sent behind it on the same
-//!   connection, where it cannot come first.
+//! - *Split votes.* Simultaneous runs may each get some of the nodes. They release them and retry after a random delay,
+//!   so that one run gets all nodes before the next retries.
+//! - *Fencing tokens.* Each node has its own counter. Before the job starts, `repair` writes the largest number to all
+//!   nodes, so the next holder gets a larger one from any majority.
+//! - *A node that lost its data* replies "not yours". While a majority still has the lock, the renewer restores it on
+//!   that node, which counts as a no until then. The lock is lost when the no votes rule out a majority.
+//! - *A hung node* may still execute our request later. The release is sent on the same connection, so it cannot
+//!   overtake that request.
 
 mod acquire;
 mod inspect;

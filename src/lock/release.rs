@@ -6,23 +6,22 @@ use crate::lease::{Backoff, Key, SideKey, Token, Votes};
 use crate::node::{Denied, Fault, FaultKind, Interrupt, Nodes, Release, RunRecords, pause};
 use std::time::Duration;
 
-/// A release is tried for at least this long. Not much longer: the job is over, and its caller waits.
+/// Minimum time for retrying a release. It is short because the job is over and the caller is waiting.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What came of a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Released {
-    /// Our hold has ended, by us.
+    /// Our token was removed.
     Yes,
     /// The key was not ours any more: the lock was lost while the job ran.
     Lost,
-    /// Redis did not confirm it; the key goes when its TTL runs out.
+    /// Redis did not confirm the release; at worst the key expires with its TTL.
     Unconfirmed(Fault),
     /// The caller's interrupt came first.
     Interrupted,
 }
 
-/// What is known of one node.
+/// The state of the release on one node.
 #[derive(Clone, Copy, Default)]
 struct Known {
     /// Whether the lock was ours there when it was released.
@@ -31,7 +30,7 @@ struct Known {
     maybe_done: bool,
 }
 
-/// Releases the lock on all nodes, until a majority has confirmed it. Where Redis cannot be reached it tries again for two seconds,
+/// Releases the lock on all nodes, until a majority has confirmed it. If Redis is unreachable, retries for two seconds,
 /// or until `until` if that is later.
 ///
 /// | a node says | nothing was sent there before | an earlier try was sent and has no answer |
@@ -39,7 +38,7 @@ struct Known {
 /// | ours | released | released |
 /// | not ours | **lost** | released: by that earlier try |
 ///
-/// What the run leaves is stored by the same request, also where the lock is not ours any more.
+/// The same request stores `records`, even if the lock is no longer ours.
 pub fn release(
     nodes: &mut Nodes,
     key: &Key,
@@ -56,7 +55,7 @@ pub fn release(
             if nodes.unite(interrupt).is_err() {
                 return Released::Interrupted;
             }
-            // What was sent until now may have been carried out.
+            // Redis may have executed the releases sent so far.
             known = vec![Known { ours: None, maybe_done: true }; nodes.count()];
         }
         let majority = Votes::majority(known.len());
@@ -97,10 +96,10 @@ pub fn release(
         let fault = fault_of("too few nodes have confirmed it", known.len(), faults);
         let next = BootTime::now() + between.pause();
         if fault.kind == FaultKind::Denied(Denied::Key) && nodes.may_use(SideKey::Runs) {
-            // Administrators may have granted the side keys one by one, before there was this one.
+            // An ACL that lists the side keys one by one may predate `K:runs`.
             nodes.without(&[SideKey::Runs]);
         } else if fault.kind == FaultKind::Denied(Denied::Key) && nodes.may_use(SideKey::Wake) {
-            // There is no right to something beside the lock: the lock itself must go.
+            // Access to some other side key is denied. Release the lock without any of them.
             nodes.without(&SideKey::ALL);
         } else if !fault.kind.is_temporary() || next >= limit {
             let maybe_done = known.iter().any(|known| known.maybe_done);

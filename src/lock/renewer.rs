@@ -20,56 +20,52 @@ use std::time::Duration;
 /// When the thread cannot be started, it is tried again after this.
 const START_AGAIN: Duration = Duration::from_millis(100);
 
-/// The TTL that is sent when a node has told us that the lock has changed: it asks whether the lock is still ours, and leaves the
-/// lease as it is. If it were extended, two runs that share a lock would tell each other of that for ever.
+/// The TTL sent after a change notification. It is too short to extend the lease, so the request only checks ownership.
+/// A real extension would make two runs that share a lock notify each other endlessly.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// What the renewer has learned, in the order in which it happened.
+/// An event that the renewer sends to the main thread.
 #[derive(Debug)]
 pub enum LeaseEvent {
-    /// The lease was extended.
     Extended(Lease),
-    /// A try to extend failed; whether the lock is ours is unknown, and it will be tried again. Holds how many tries in
-    /// a row have failed.
+    /// A renewal failed and will be retried; ownership is unknown. Includes the number of consecutive failures.
     Failing(Fault, u32),
-    /// The lease is over without an answer from Redis: another run may have the lock. Only told where the job goes on all the
-    /// same. If an extension succeeds later, the lock was ours all the time.
+    /// The lease expired without a reply from Redis, so another run may have the lock. Sent only if the job may outlive
+    /// its lease. If a later renewal succeeds, the lock was never lost.
     Lapsed,
-    /// Somebody has asked for the end of our job. Told again with each extension.
+    /// `redlock-run stop` has asked this run to end. Repeated with each renewal.
     ToStop,
     /// The lock is definitely gone. The renewer ends.
     Lost,
-    /// After [`Self::Lost`]: what stands at the key now.
+    /// Follows [`Self::Lost`].
     NewOwner(NewOwner),
-    /// The renewer's thread died of a bug: the lease is not extended any more.
+    /// The renewer thread panicked, so the lease is no longer extended.
     RenewerDied,
 }
 
-/// What stands at the key of a lock that was lost.
+/// Who holds the lock after we lost it.
 #[derive(Debug)]
 pub enum NewOwner {
-    /// Another's lock.
     Holder(Busy),
     Nobody,
-    /// There was no answer, or the run ended before it.
+    /// Redis did not reply, or the run ended first.
     Unknown,
 }
 
 /// Called with each extended lease, at once and in the renewer's thread.
 pub type OnExtended = Box<dyn Fn(Lease) + Send>;
 
-/// Keeps a lock for as long as its job runs.
+/// Renews a lock while its job runs.
 ///
-/// The thread starts only when the first renewal comes near: a job that is shorter needs none. It
-/// sleeps without the nodes and takes them only to extend, so that stopping it costs no switch to the
-/// thread and back.
+/// The thread starts only when the first renewal is near, so short jobs need none. It locks `nodes` only during a
+/// renewal, so [`Self::stop`] can normally take them without waiting for the thread.
 pub struct Renewer {
     nodes: Arc<Mutex<Option<Nodes>>>,
     options: LockOptions,
     held: Held,
     /// Whether the job goes on when its lease runs out.
     goes_on: bool,
-    /// When the thread is to be started; `None`: it was.
+    /// When to start the thread; `None` once it has started.
     start_by: Option<BootTime>,
     stop: Arc<EventFd>,
     bell: Arc<EventFd>,
@@ -77,7 +73,7 @@ pub struct Renewer {
     news: Receiver<LeaseEvent>,
 }
 
-/// The descriptors of a renewer. They are made before the lock is taken, so that nothing can fail once we have it.
+/// The renewer's eventfds. They are created before the lock is taken, so that creating the renewer cannot fail.
 pub struct RenewerFds {
     stop: EventFd,
     news: EventFd,
@@ -91,7 +87,6 @@ impl RenewerFds {
 }
 
 impl Renewer {
-    /// A renewer for a lock just granted.
     pub fn new(
         nodes: Nodes,
         options: &LockOptions,
@@ -123,8 +118,7 @@ impl Renewer {
         self.start_by.unwrap_or(BootTime::NEVER)
     }
 
-    /// Starts the thread. A system that has no room for one may have it a moment later: then [`Self::start_by`] names
-    /// that.
+    /// Starts the thread. If that fails for lack of resources, [`Self::start_by`] returns the time to retry.
     pub fn start(&mut self, publish: OnExtended) {
         let keeping = RenewerThread {
             nodes: Arc::clone(&self.nodes),
@@ -140,7 +134,7 @@ impl Renewer {
         self.start_by = started.is_err().then(|| BootTime::now() + START_AGAIN);
     }
 
-    /// Readable when there is news.
+    /// Readable when there are events.
     pub fn bell(&self) -> BorrowedFd<'_> {
         self.bell.as_fd()
     }
@@ -150,14 +144,13 @@ impl Renewer {
         self.news.try_iter()
     }
 
-    /// Stops extending and gives the nodes back; `None` when the thread died of a bug.
+    /// Stops renewing and returns the nodes; `None` if the thread panicked while using them.
     pub fn stop(&mut self) -> Option<Nodes> {
         let _ = self.stop.write(1);
         self.nodes.lock().ok()?.take()
     }
 }
 
-/// Tells the main thread.
 struct EventSender {
     sender: Sender<LeaseEvent>,
     bell: Arc<EventFd>,
@@ -195,17 +188,16 @@ impl Interrupt for Stop {
 struct RenewerThread {
     nodes: Arc<Mutex<Option<Nodes>>>,
     options: LockOptions,
-    /// With the lease as it was extended last.
+    /// `held.lease` is updated with each renewal.
     held: Held,
     goes_on: bool,
     publish: OnExtended,
-    /// The nodes whose last answer was that the lock is not ours. They count as "no" until the lock is restored there.
+    /// Indexes of the nodes that last replied "not yours". They count as no votes until the lock is restored on them.
     forgotten: Vec<usize>,
     stop: Stop,
     teller: EventSender,
 }
 
-/// What came of a try to extend the lease.
 enum Extended {
     /// A majority has extended it.
     Yes,
@@ -228,10 +220,11 @@ impl RenewerThread {
         let mut retry = Backoff::new(timing.first_retry(), timing.longest_retry());
         let mut failed = 0;
         let mut lapsed = false;
-        // At once: from then on the nodes tell us of changes.
+        // Renew at once, because the first renewal subscribes to change notifications.
         let mut next = BootTime::now();
         let (mut told, mut listeners) = (false, Vec::new());
-        // A proxy that hangs up after each reply, or a run that shares the lock, wakes us for nothing.
+        // Rate-limits needless checks, caused by a proxy that disconnects after each reply or by a run that shares the
+        // lock.
         let mut after_false_alarm = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
         let mut rest = BootTime::now();
         loop {
@@ -249,7 +242,7 @@ impl RenewerThread {
                 self.teller.tell(LeaseEvent::Lapsed);
             }
             let nodes = Arc::clone(&self.nodes);
-            // Taken by `stop`, or left by a panic: either way there is nothing more to do here.
+            // Exit if the mutex is poisoned or `stop` has taken the nodes.
             let Ok(mut nodes) = nodes.lock() else { return };
             let Some(nodes) = nodes.as_mut() else { return };
             if listeners.is_empty() {
@@ -280,7 +273,7 @@ impl RenewerThread {
                     if failed > 1 {
                         next = next + retry.pause();
                     }
-                    // But what happens at the end of the lease must happen on time.
+                    // Do not sleep past the end of the lease.
                     let end = if self.goes_on { lease.valid_until } else { lease.term_at };
                     if BootTime::now() < end {
                         next = next.min(end);
@@ -307,7 +300,7 @@ impl RenewerThread {
                 self.options.timing.lease(ours.map(|said| said.sent_at).min().unwrap_or(BootTime::NEVER));
             (self.publish)(self.held.lease);
             self.teller.tell(LeaseEvent::Extended(self.held.lease));
-            // The lease is safe. What the others say shows where the lock has to be restored.
+            // The lease is extended. Wait for the other nodes to learn where the lock must be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
         let standing = votes(&round.answers, |place, answer| {
@@ -325,7 +318,7 @@ impl RenewerThread {
                     self.teller.tell(LeaseEvent::ToStop);
                 }
                 let shared = |said: &Answer<Ownership>| said.reply == Ownership::Shared;
-                // An outer run restores its lock itself, and we join it there.
+                // A shared lock is restored by the outer run; our next renewal joins it again.
                 if !self.forgotten.is_empty() && !round.answers.iter().flatten().flatten().any(shared) {
                     self.restore(nodes)?;
                 }
@@ -356,7 +349,7 @@ impl RenewerThread {
         Ok(())
     }
 
-    /// Tells of the loss at once, and who has the lock now as soon as that is known.
+    /// Reports the loss at once, then looks up and reports the new holder.
     fn lose(&mut self, nodes: &mut Nodes) {
         self.teller.tell(LeaseEvent::Lost);
         let found = inspect(
@@ -374,7 +367,7 @@ impl RenewerThread {
     }
 }
 
-/// `None`: a fault says nothing about the lock, unless something else stands in its place.
+/// Returns `None` (unknown) for a fault, except when the key now holds data that is not a lock.
 fn is_ours(answer: &Result<Answer<Ownership>, Fault>) -> Option<bool> {
     match answer {
         Ok(said) => Some(said.reply != Ownership::NotOurs),

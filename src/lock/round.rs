@@ -3,7 +3,7 @@
 use crate::lease::Votes;
 use crate::node::{Answer, Answers, Fault};
 
-/// Counts the answers of a round; `None`: it says neither yes nor no.
+/// Counts the votes of a round. `vote` returns `None` for an answer that is neither yes nor no.
 pub(super) fn votes<T>(
     answers: &Answers<T>,
     vote: impl Fn(usize, &Result<Answer<T>, Fault>) -> Option<bool>,
@@ -19,8 +19,7 @@ pub(super) fn votes<T>(
     votes
 }
 
-/// The fault of a round that came to no majority. With one node it is that node's; with several, `fact` and what
-/// each of them says.
+/// The fault of a round without a majority: the only node's fault, or `fact` followed by the fault of each node.
 pub(super) fn fault_of(fact: &str, nodes: usize, mut faults: Vec<Fault>) -> Fault {
     match faults.pop() {
         Some(only) if nodes == 1 => only,

@@ -1,9 +1,9 @@
-//! Several locks under one token, for as long as `redlock-run acquire` was asked to hold them.
+//! Acquires several locks under one token, for `redlock-run acquire`.
 //!
-//! They are taken one after the other, in the order of their names: two callers that want the same locks then never wait for each
-//! other. At first each is taken only for as long as the wait for the others can last, so that a caller which is killed on
-//! the way does not leave them for hours. Once all are ours, a common token joins each, which lengthens it and proves that it is
-//! still ours, and the first tokens go.
+//! The locks are taken in the order of their names, so that two callers cannot deadlock. At first each gets its own
+//! token and a TTL that only covers the wait for the others, so a caller killed midway does not block them for hours.
+//! Once we hold them all, a common token joins each lock, which extends it and proves that it is still ours. The first
+//! tokens are then released.
 
 use super::acquire::Acquisition;
 use super::options::{LockOptions, NotAcquired, Progress, WaitLimit};
@@ -14,14 +14,14 @@ use crate::lease::{Backoff, Key, OuterRuns, Timing, Token};
 use crate::node::{Answers, Busy, Extend, Fault, Interrupt, Never, Nodes, Ownership, pause};
 use std::time::{Duration, SystemTime};
 
-/// From the end of the wait until all locks have the common token.
+/// Time allowed, after the wait, for moving all locks to the common token.
 const LAST_STEPS: Duration = Duration::from_secs(30);
 
-/// How long a Redis that does not answer is asked again during them.
+/// How long to retry moving one lock while Redis is unavailable.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Takes all of `keys`, which are sorted, or none. Gives the token that releases them; where that failed, at which lock. `report`
-/// hears whom we wait for.
+/// Takes all of `keys`, which must be sorted, or none. Returns the token that releases them, or the key that failed and
+/// why. Calls `report` with each holder that we wait for.
 pub fn acquire_all(
     nodes: &mut Nodes,
     keys: &[Key],
@@ -72,7 +72,7 @@ pub fn acquire_all(
     outcome.map(|()| common)
 }
 
-/// Gives locks back that nobody will use. Where Redis does not answer, they run out by themselves.
+/// Releases locks that will not be used. If Redis does not confirm a release, the rest are left to expire.
 pub fn give_back<'a>(nodes: &mut Nodes, locks: impl IntoIterator<Item = (&'a Key, Token)>) {
     for (key, token) in locks {
         if let Released::Unconfirmed(_) = release(nodes, key, token, None, BootTime::now(), &mut Never) {
@@ -81,7 +81,7 @@ pub fn give_back<'a>(nodes: &mut Nodes, locks: impl IntoIterator<Item = (&'a Key
     }
 }
 
-/// Lets `common` take the place of `own` at a lock.
+/// Replaces the token `own` with `common` in a lock.
 fn pass_on(
     nodes: &mut Nodes,
     key: &Key,

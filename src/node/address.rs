@@ -11,7 +11,6 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use url::{ParseError, Url};
 
-/// The port of an address that names none.
 pub const DEFAULT_PORT: u16 = 6379;
 
 /// Where to connect.
@@ -41,7 +40,7 @@ pub struct Address {
     pub endpoint: Endpoint,
     pub tls: bool,
     pub database: u32,
-    /// As far as the address has them.
+    /// The user and password given in the address, if any.
     pub credentials: Credentials,
 }
 
@@ -52,7 +51,7 @@ pub enum AddressError {
     Form,
     /// A character that must be encoded.
     Raw(char),
-    /// The same before or after the path of a socket.
+    /// A character that must be encoded, before or after the path of a socket.
     RawAtSocket(char),
     Host,
     Port,
@@ -90,7 +89,7 @@ impl AddressError {
     }
 }
 
-/// Hides the user too: people write `redis://PASSWORD@host` by mistake, which has the password in its place.
+/// Hides the user too: in the common mistake `redis://PASSWORD@host`, the password is parsed as the user.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Credentials(…)")
@@ -150,7 +149,7 @@ impl Address {
                 (name, _) if name.chars().all(|c| c.is_ascii_alphabetic() || c == '_') => {
                     return Err(AddressError::Parameter(name.to_owned()));
                 }
-                // This is no name, but probably the rest of a password.
+                // Do not show this name: it is probably the rest of a password.
                 _ => return Err(AddressError::Raw('?')),
             }
         }
@@ -187,8 +186,8 @@ fn parse_tcp(rest: &str, default_port: u16) -> Result<Address, AddressError> {
         .with(url.query().unwrap_or_default())
 }
 
-/// Reads the part behind `unix://`. Without the `url` crate, which resolves `..` in a path although it may follow a link, and
-/// takes the first part of a relative path for a host.
+/// Parses the part after `unix://`. The `url` crate is unsuitable: it resolves `..` without regard to symlinks, and
+/// treats the first component of a relative path as a host.
 fn parse_unix(rest: &str) -> Result<Address, AddressError> {
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
     // In `unix://:secret@/run/redis.sock` the `@` ends a login, in `unix:///run/redis@main.sock` it is part of the path.
@@ -210,8 +209,8 @@ fn decode_text(text: &str) -> Result<String, AddressError> {
     String::from_utf8(decode(text)?).map_err(|_| AddressError::Raw('%'))
 }
 
-/// Refuses a `%` without a code behind it. The crates would keep it, but then the user has probably not encoded the text,
-/// and another `%` in it may look like a code by chance.
+/// Percent-decodes `text`, rejecting a `%` without two hex digits. The crates would keep it, but it suggests that the
+/// text is not encoded, so another `%` might be decoded by accident.
 fn decode(text: &str) -> Result<Vec<u8>, AddressError> {
     let is_code =
         |after: &str| after.len() >= 2 && after.bytes().take(2).all(|digit| digit.is_ascii_hexdigit());
@@ -281,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused_by_its_name() {
+    fn the_error_names_the_invalid_part_of_an_address() {
         for (text, error) in [
             ("", AddressError::Host),
             ("redis://", AddressError::Host),
@@ -313,7 +312,7 @@ mod tests {
         }
     }
 
-    /// A password of two halves with every character between them that means something in a URL.
+    /// Tries passwords with each special character of URLs in the middle.
     #[test]
     fn no_message_holds_a_part_of_a_password() {
         let (left, right) = ("s3cr", "w0rd");

@@ -13,9 +13,9 @@ pub(super) const HOPS: u32 = 5;
 /// and grant the lock again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Replicas {
-    /// How many must have a lock now.
+    /// How many must confirm a lock.
     pub(super) needed: usize,
-    /// How many must have it while the Sentinels, which choose the next master, cannot be asked.
+    /// How many must confirm a lock while the Sentinels, which choose the next master, are unreachable.
     pub(super) needed_cut_off: usize,
     /// All, also those that are down and may be back by the next request.
     pub(super) known: usize,
@@ -24,9 +24,9 @@ pub(super) struct Replicas {
 /// An error reply that sends us elsewhere. The server has not carried the request out.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Redirection {
-    /// To this host and port. True: the key is still being moved there, and the server answers only after `ASKING`.
+    /// Host, port, and whether to send `ASKING` first because the key is still migrating there.
     To(String, u16, bool),
-    /// This is a cluster, in which the side keys must have other names.
+    /// `CROSSSLOT`: the server is in a cluster, so retry with side key names in the lock's hash slot.
     Names,
 }
 
@@ -44,7 +44,7 @@ impl Redirection {
     }
 }
 
-/// The servers of a cluster as one of them, which was asked, sees them.
+/// The servers of a cluster, as reported by one of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster(Vec<Member>);
 
@@ -55,13 +55,12 @@ struct Member {
     endpoint: Endpoint,
     /// As in `myself,master` or `slave,fail`.
     flags: Vec<String>,
-    /// The id of its master.
     copies: String,
     has_slots: bool,
 }
 
-/// A replica with one of these flags cannot be promoted. `fail` is what most masters say. (`fail?` is only what the asked
-/// server says, which may itself be cut off.)
+/// A replica with one of these flags cannot be promoted. `fail` means that most masters agree. `fail?` is not listed:
+/// it is the view of one server, which may itself be cut off.
 const NOT_PROMOTED: [&str; 4] = ["fail", "noaddr", "handshake", "nofailover"];
 
 impl Cluster {
@@ -166,7 +165,7 @@ mod tests {
         assert_eq!(cluster.weakest(), Some((&at("10.0.0.2", 1), 1)));
         assert_eq!(cluster.endpoints()[2], at("::1", 3));
         assert_eq!(cluster.endpoints().len(), 6);
-        // It has met no other server, and does not know its own address.
+        // A server that has met no other does not know its own address.
         let alone = "a :7000@17000 myself,master - 0 0 0 connected 0-16383\n";
         assert_eq!(Cluster::read(&Value::BulkString(alone.into())).unwrap().endpoints(), []);
     }

@@ -1,6 +1,6 @@
-//! What an error reply means to the caller.
+//! Classifies error replies.
 //!
-//! This is the only place that reads the text of an error, which it must, since the code of most is only `ERR`.
+//! Only this file parses error texts. That is necessary because most errors have the generic code `ERR`.
 
 use super::fault::{Denied, Fault, FaultKind};
 use crate::escape::escape;
@@ -8,7 +8,7 @@ use redis::ServerError;
 
 pub(super) fn fault_of(error: &ServerError) -> Fault {
     let whole = format!("{} {}", error.code(), error.details().unwrap_or(""));
-    // Redis repeats an unknown command with its arguments. Those of AUTH are a password.
+    // Redis echoes the arguments of an unknown command. Cut them off, since those of AUTH include the password.
     let whole = whole.split(", with args beginning").next().unwrap_or(&whole).trim();
     // Some proxies send no code.
     let has_code = !error.code().contains(|c: char| c.is_ascii_lowercase()) || error.code().starts_with('@');
@@ -21,15 +21,15 @@ pub(super) fn fault_of(error: &ServerError) -> Fault {
         _ => None,
     };
     let text = text.unwrap_or_else(|| whole.to_owned());
-    // An unknown error may come from a proxy, behind which Redis has carried the command out.
+    // An unknown error may come from a proxy after Redis has executed the command.
     let maybe_done = kind == FaultKind::CannotServe && !CANNOT_SERVE.contains(&code);
     let hint = (code == "READONLY")
         .then(|| "this is a replica: name the master, or its Sentinels with --sentinel".to_owned());
     Fault { hint, maybe_done, ..Fault::new(kind, escape(text.as_bytes())) }
 }
 
-/// From an error reply to AUTH or SELECT. An unknown error counts as `denied` there: to try again would not help, unless the
-/// server only has too many clients.
+/// Converts an error reply to AUTH or SELECT. An unknown error counts as `denied`, because retrying helps only if the
+/// server has too many clients.
 pub(super) fn refused(error: &ServerError, denied: Denied) -> Fault {
     let fault = fault_of(error);
     let is_unknown = denied == Denied::Login || error.code() == "ERR";
@@ -86,7 +86,7 @@ fn classify(code: &str, details: &str) -> FaultKind {
         // Inside a script the code of a missing right is ERR.
         ("NOPERM" | "ERR", Some(right)) => FaultKind::Denied(right),
         ("NOPERM", None) => FaultKind::Denied(Denied::Command),
-        // "unauthenticated": without a login, Redis refuses more than ten words with this one.
+        // Before a login, Redis rejects a command of more than ten words with an error containing "unauthenticated".
         ("ERR", _) if says(&["invalid password", "AUTH", "unauthenticated"]) => {
             FaultKind::Denied(Denied::Login)
         }
@@ -95,7 +95,7 @@ fn classify(code: &str, details: &str) -> FaultKind {
     }
 }
 
-/// Which right a user lacks. Only the end of the text counts: the user's name stands before it, and may be any text.
+/// Which permission is missing. Matches only the end of the text, because the user name before it can contain anything.
 ///
 /// | server | text |
 /// |---|---|
@@ -121,7 +121,7 @@ fn is_unsupported(details: &str) -> bool {
         .any(|text| details.contains(text))
 }
 
-/// A refusal in our words; `None`: those of the server are as good.
+/// Rewords a refusal; `None` keeps the server's text.
 fn refusal(code: &str, details: &str, denied: Denied) -> Option<String> {
     let text = match (code, denied) {
         (_, Denied::Key) => "no permission for one of the keys",
@@ -133,7 +133,7 @@ fn refusal(code: &str, details: &str, denied: Denied) -> Option<String> {
         ("WRONGPASS", _) => "wrong user name or password",
         ("NOAUTH", _) => "authentication required",
         _ if details.contains("unauthenticated") => "authentication required",
-        ("DENIED", _) => "in protected mode Redis serves its own machine only; it wants a password to be set",
+        ("DENIED", _) => "in protected mode Redis accepts only local clients until a password is set",
         _ => return None,
     };
     Some(text.to_owned())

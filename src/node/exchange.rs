@@ -10,7 +10,6 @@ use crate::clock::BootTime;
 use crate::lease::SideKey;
 use redis::Value;
 
-/// A node with its connection.
 pub(super) struct Node {
     pub(super) connection: Connection,
     pub(super) names: KeyNames,
@@ -41,13 +40,14 @@ impl Node {
             extra: request.extra(),
             limit,
             effect: request.effect(),
-            // All keys of such a request lie in one hash slot. Only other requests are refused by a cluster.
+            // A cluster normally reveals itself by `CROSSSLOT`, but not if a hash tag or the lack of side keys puts all
+            // keys in one hash slot.
             hides_cluster: request.needs().0.as_bytes().contains(&b'{') || !self.names.has(SideKey::Wake),
         };
         self.connection.ask(outgoing, BootTime::now());
     }
 
-    /// Follows a redirection. False: this is the answer.
+    /// If the reply is a redirection, follows it and returns true: the caller must resend the request.
     pub(super) fn follows(&mut self, heard: &Result<RawAnswer, Fault>) -> bool {
         let Ok(RawAnswer { reply: Value::ServerError(error), .. }) = heard else { return false };
         match Redirection::read(error) {
@@ -60,7 +60,7 @@ impl Node {
         true
     }
 
-    /// What the node's reply means, or why there is none.
+    /// Parses the reply, or returns a fault with the node's name and a hint.
     pub(super) fn read<R: Request>(
         &mut self,
         request: &R,

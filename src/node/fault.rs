@@ -6,10 +6,9 @@ use crate::lease::{Key, SideKey};
 use std::fmt;
 use std::time::Duration;
 
-/// Why a request to a node has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// As messages name it.
+    /// The node's name for messages.
     pub node: String,
     pub kind: FaultKind,
     /// What happened, printable.
@@ -29,7 +28,7 @@ pub enum FaultKind {
     CannotServe,
     /// Trying again changes nothing.
     Denied(Denied),
-    /// TLS: the server has not proved that it is the right one, or does not accept us.
+    /// TLS: we rejected the server's certificate, or the server rejected us.
     Untrusted,
     /// The key holds something that is not a lock.
     NotALock,
@@ -45,7 +44,7 @@ pub enum Denied {
     Login,
     /// The user has no right to run a command.
     Command,
-    /// No user can run a command that is needed.
+    /// A required command is disabled or unsupported.
     NotOffered,
     /// The user has no right to a key.
     Key,
@@ -67,7 +66,7 @@ impl fmt::Display for Fault {
 }
 
 impl Fault {
-    /// Without the node, which the caller adds.
+    /// Leaves `node` empty for the caller to fill in.
     pub(super) fn new(kind: FaultKind, text: impl Into<String>) -> Self {
         Self { node: String::new(), kind, text: text.into(), hint: None, maybe_done: false }
     }
@@ -109,9 +108,9 @@ impl Fault {
         Self { node: node.to_owned(), maybe_done: true, ..fault }
     }
 
-    /// Somebody has taken the lock from us by force before we could use it.
+    /// One of several locks was removed by force while we waited for the others.
     pub fn taken_away(nodes: &str, key: &Key) -> Self {
-        let text = format!("lock {key} was taken away while the others were waited for");
+        let text = format!("lock {key} was taken away while waiting for the other locks");
         Self { node: nodes.to_owned(), ..Self::new(FaultKind::CannotServe, text) }
     }
 
@@ -121,10 +120,10 @@ impl Fault {
         Self { node: nodes.to_owned(), ..Self::new(FaultKind::CannotServe, text) }
     }
 
-    /// One fault for those of several nodes: `fact`, then each node with its cause.
+    /// Combines the faults of several nodes: `fact`, then each node with its cause.
     pub fn joined(fact: &str, faults: &[Self]) -> Self {
         let causes = faults.iter().map(|fault| format!("; {}: {}", fault.node, fault.text));
-        // If one of them is temporary, the whole is.
+        // The combined fault is temporary if any of its parts is.
         let main = faults.iter().find(|fault| fault.kind.is_temporary()).or(faults.first());
         Self {
             node: String::new(),
@@ -135,7 +134,7 @@ impl Fault {
         }
     }
 
-    /// The master has granted the lock, but the next one may not know of it.
+    /// The replicas have not confirmed the lock, so a failover could lose it.
     pub(super) fn unconfirmed() -> Self {
         let text = "no replica has confirmed the lock in time, and one may become the master";
         Self { maybe_done: true, ..Self::new(FaultKind::CannotServe, text) }
@@ -146,7 +145,7 @@ impl Fault {
         Self::new(FaultKind::NotRedis, "unexpected reply: is this a Redis server?")
     }
 
-    /// The lock's key has a value of this type.
+    /// The lock's key holds other data, of the Redis type `kind`.
     pub(super) fn not_a_lock(key: &Key, kind: &str) -> Self {
         let article = if kind.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
         let text = format!("{key} holds {article} {}, not a lock", escape(kind.as_bytes()));
@@ -158,9 +157,11 @@ impl Fault {
     pub(super) fn foreign_side_key(key: &Key, side_key: SideKey) -> Self {
         let name = quote(&key.side_key(side_key));
         let (what, hint) = match side_key {
-            SideKey::Fence => ("the counter of fencing tokens", ", or do without with --no-trace"),
-            SideKey::Newest => ("which tells of the newest run of --newest", ""),
-            _ => ("which tells of the last run of --once-per", ""),
+            SideKey::Fence => {
+                ("the counter of fencing tokens", ", or turn fencing tokens off with --no-trace")
+            }
+            SideKey::Newest => ("the record of the newest run of --newest", ""),
+            _ => ("the record of the last run of --once-per", ""),
         };
         let text = format!("{name}, {what}, holds something else");
         Self::new(FaultKind::NotALock, text).with_hint(format!("choose another --key{hint}"))

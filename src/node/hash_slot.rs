@@ -2,9 +2,9 @@
 
 use crate::lease::{Key, SideKey};
 
-/// The name of a side key in a cluster: it ends with the first number that brings it into the hash slot of the lock.
+/// The name of a side key in a cluster: it ends with the first number that puts it in the lock's hash slot.
 ///
-/// (Braces around the lock's name would do that too, but not if it has some itself, and `~KEY:*` would not allow the name.)
+/// A hash tag (`{KEY}:wake`) would fail for keys that contain braces, and would not match the ACL pattern `~KEY:*`.
 pub fn side_key_in_cluster(key: &Key, side_key: SideKey) -> Vec<u8> {
     let name = key.side_key(side_key);
     let wanted = hash_slot(key.as_bytes());
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_cluster_companions_lie_beside_their_lock() {
+    fn side_keys_share_the_hash_slot_of_their_lock() {
         for name in ["job", "{a}b", "a}b", "{}x", "a{}b", "x{y"] {
             let key = Key::new(name.into()).unwrap();
             for side_key in SideKey::ALL {
@@ -74,9 +74,9 @@ mod tests {
         }
     }
 
-    /// Old and new programs must use the same keys.
+    /// Old and new versions must use the same keys.
     #[test]
-    fn companions_lie_where_the_releases_have_put_them() {
+    fn side_key_names_match_those_of_earlier_versions() {
         let key = Key::new(b"job".into()).unwrap();
         let released = [SideKey::Wake, SideKey::Fence, SideKey::Last, SideKey::Tick];
         let names = released.map(|side_key| side_key_in_cluster(&key, side_key));

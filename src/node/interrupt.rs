@@ -11,11 +11,11 @@ pub trait Interrupt {
     /// `None`: nothing interrupts the wait.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
 
-    /// Whether the wait must end. An implementation that answers no has emptied the fd.
+    /// Whether the wait must end. Must drain the descriptor before returning false.
     fn interrupted(&mut self) -> bool;
 }
 
-/// For clean-up, which has a short deadline anyway.
+/// Never interrupts. For clean-up, which has a short deadline anyway.
 pub struct Never;
 
 impl Interrupt for Never {
@@ -37,7 +37,7 @@ pub fn pause(until: BootTime, interrupt: &mut dyn Interrupt) -> Result<(), Inter
     pause_for(&[], until, interrupt).map(drop)
 }
 
-/// Waits until `until`, or until one of `fds` is readable, which gives true.
+/// Waits until `until` (returns false) or until one of `fds` is readable (returns true).
 pub fn pause_for(
     fds: &[OwnedFd],
     until: BootTime,
@@ -55,7 +55,7 @@ pub fn pause_for(
     }
 }
 
-/// Waits once: until one of `fds` is ready, which gives true, until `until`, or for the interrupt.
+/// Polls once, at most until `until`. Returns whether one of `fds` is ready.
 pub(super) fn wait(
     fds: &[(BorrowedFd<'_>, PollFlags)],
     until: BootTime,

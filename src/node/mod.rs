@@ -1,4 +1,4 @@
-//! The way to Redis: addresses, connections, requests, and what the replies mean.
+//! The Redis client: addresses, connections, requests, and what the replies mean.
 //!
 //! Only this folder knows the Redis protocol. The layers above use the terms of `lease/`. From the outside in:
 //!
@@ -14,10 +14,10 @@
 //! | `address`, `cluster`, `hash_slot` | URLs; redirections and replicas; names of side keys in a cluster |
 //! | `interrupt` | waits, and what ends them early |
 //!
-//! The `redis` crate packs commands and parses replies; the sockets are ours. The crate's own connection has a timeout for
-//! each system call, but none for a whole reply: a server that sends single bytes now and then, or announces a huge reply,
-//! would hold us for ever. Here only `nodes` waits, each step has a deadline, and each wait can be interrupted (by a signal
-//! while we wait for the lock, by the end of the job while we renew it).
+//! The `redis` crate packs commands and parses replies; the sockets are ours. The crate's own connection has a timeout
+//! for each system call, but none for a whole reply: a server that sends single bytes now and then, or announces a huge
+//! reply, would block us for ever. Here only `nodes` waits, each step has a deadline, and each wait can be interrupted
+//! (by a signal while we wait for the lock, by the end of the job while we renew it).
 
 mod address;
 mod cluster;

@@ -21,7 +21,7 @@ use std::time::Duration;
 /// How long the end of a run waits for nodes that are slower than the majority.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// How long the nodes have to name the servers of their clusters.
+/// Timeout of `CLUSTER NODES` in [`Nodes::unite`].
 const FOR_MEMBERS: Duration = Duration::from_millis(250);
 
 /// The nodes of a lock, each with a connection that is made when first needed.
@@ -39,7 +39,7 @@ pub struct Round<R: Request> {
     number: u32,
     limit: BootTime,
     pub answers: Answers<R::Reply>,
-    /// Whose answers are still awaited.
+    /// For each node, whether its answer is pending.
     open: Vec<bool>,
     /// How often each node may still redirect us.
     hops: Vec<u32>,
@@ -57,7 +57,7 @@ impl Nodes {
         Self { nodes, round: 0, united: false }
     }
 
-    /// Has each new connection ask `renewal` for the present passwords and certificates.
+    /// Makes each new connection call `renewal` to reload passwords and certificates.
     pub fn renewed_by(mut self, renewal: &Renewal) -> Self {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             node.connection.current.renewal = Some((Arc::clone(renewal), number));
@@ -70,7 +70,7 @@ impl Nodes {
         Self::of(self.nodes.iter().map(Node::again).collect())
     }
 
-    /// The node at `place` once for each address of its host name, which was looked up before.
+    /// Returns a separate client for each IP address of the node at `index`. Its host name must already be resolved.
     pub fn at_each_address(&self, place: usize) -> Vec<(IpAddr, Self)> {
         let node = &self.nodes[place];
         let alone = |address: &SocketAddr| {
@@ -81,13 +81,13 @@ impl Nodes {
         node.connection.location.addresses().iter().map(alone).collect()
     }
 
-    /// With the next renewal, asks the nodes to tell us when the lock has changed.
+    /// Makes the next renewal subscribe to change notifications for the lock.
     pub fn listen(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.connection.wants_to_listen = true);
     }
 
-    /// Whether a node has told us that the lock has changed, and the connections on which nodes will tell us. They are also
-    /// readable when the server is gone.
+    /// Returns whether a change notification has arrived, and descriptors that become readable on the next one or on
+    /// disconnect.
     pub fn listeners(&mut self) -> (bool, Vec<OwnedFd>) {
         let mut told = false;
         let listeners = self.nodes.iter_mut().filter_map(|node| {
@@ -133,7 +133,7 @@ impl Nodes {
         self.nodes.iter_mut().for_each(|node| node.names.without(side_keys));
     }
 
-    /// Whether [`Inspect`](super::Inspect) is sent so that it needs no right to write.
+    /// Sets whether [`Inspect`](super::Inspect) uses `EVAL_RO`, which needs no write permission.
     pub fn read_only(&mut self, reads_only: bool) {
         self.nodes.iter_mut().for_each(|node| node.names.reads_only = reads_only);
     }
@@ -143,13 +143,13 @@ impl Nodes {
         self.nodes.iter().any(|node| node.names.has(side_key))
     }
 
-    /// Sends a request to every node, as far as that is possible without waiting and without a thread;
-    /// [`Self::finish`] does the rest. After `limit` the nodes count as silent.
+    /// Sends a request to every node, as far as that is possible without waiting and without a thread; [`Self::finish`]
+    /// does the rest. The request times out at `limit`.
     pub fn begin<R: Request>(&mut self, request: R, limit: BootTime) -> Round<R> {
         self.begin_with(request, limit, |_| true)
     }
 
-    /// [`Self::begin`] for those nodes whose places are `wanted`.
+    /// Like [`Self::begin`], but only for the nodes whose index `wanted` accepts.
     pub fn begin_with<R: Request>(
         &mut self,
         request: R,
@@ -165,8 +165,8 @@ impl Nodes {
         Round { request, number: self.round, limit, answers, open, hops }
     }
 
-    /// Waits until the answers are `enough`, or all are there, or until `until`, or until the nodes
-    /// [must unite](Self::must_unite). May be called again for the rest.
+    /// Waits until `enough` returns true, all nodes have answered, `until` passes, or [`Self::must_unite`] becomes
+    /// true. Call it again to collect the remaining answers.
     pub fn finish<R: Request>(
         &mut self,
         round: &mut Round<R>,
@@ -228,8 +228,8 @@ impl Nodes {
         !self.united && self.nodes.len() > 1 && self.are_clusters()
     }
 
-    /// Keeps one node for each cluster: any of its servers can answer for the others. A silent node belongs to the cluster
-    /// that lists its address.
+    /// Merges nodes of the same cluster into one, since they all lead to the same key. A node that does not reply is
+    /// assigned to the cluster that lists its address.
     pub fn unite(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         self.united = true;
         let until = BootTime::now() + FOR_MEMBERS;
@@ -237,7 +237,7 @@ impl Nodes {
         self.finish(&mut round, until, interrupt, |_| false)?;
         let clusters = round.answers.into_iter().map(|answer| Some(answer?.ok()?.reply));
         let mut nodes: Vec<(Node, Option<Cluster>)> = self.nodes.drain(..).zip(clusters).collect();
-        // The silent ones come last, when all clusters are known.
+        // Handle nodes without a reply last, when all clusters are known.
         nodes.sort_by_key(|(_, cluster)| cluster.is_none());
         let mut known: Vec<Cluster> = Vec::new();
         for (node, cluster) in nodes {
@@ -253,7 +253,6 @@ impl Nodes {
         Ok(())
     }
 
-    /// Asks one node.
     pub fn ask_one<R: Request>(
         &mut self,
         place: usize,
@@ -267,13 +266,13 @@ impl Nodes {
         Ok(answer.unwrap_or_else(|| Err(Fault::unexpected())).map(|said| said.reply))
     }
 
-    /// The node at `place` was asked once, and had our own value already.
+    /// The fault for a node that is configured twice: it already had our value when our request arrived.
     pub(crate) fn named_twice(&self, place: usize) -> Fault {
         let text = "this Redis is named twice, under another name";
         Fault { node: self.address(place).to_string(), ..Fault::new(FaultKind::Misconfigured, text) }
     }
 
-    /// After the release and before the program ends: gives slow nodes a moment to read it.
+    /// Gives slow nodes a moment to read the release before the program exits.
     pub fn linger(&mut self, interrupt: &mut dyn Interrupt) {
         let limit = BootTime::now() + LINGER;
         while BootTime::now() < limit && self.nodes.iter().any(|node| node.connection.needs_patience()) {
@@ -294,8 +293,8 @@ impl Nodes {
         wait(&fds, until.min(limit), interrupt)
     }
 
-    /// After Redis has refused a key: finds out which one, and from now on does without the side keys that this user may not
-    /// use. (Redis refuses the whole script for one key, and does not name it.)
+    /// Finds out which keys this user may not access, and stops using those side keys. Redis rejects a whole script for
+    /// one denied key without naming it.
     pub fn leave_out_refused(
         &mut self,
         key: &Key,
@@ -311,7 +310,7 @@ impl Nodes {
                     Some(SideKey::Fence) if fault.kind == FaultKind::Denied(Denied::Key) => {
                         let text = format!("{} (the counter of fencing tokens, {key}:fence)", fault.text);
                         let line = fault.hint.unwrap_or_default();
-                        let hint = Some(format!("--no-trace does without, or: {line}"));
+                        let hint = Some(format!("turn fencing tokens off with --no-trace, or: {line}"));
                         return Ok(Err(Fault { text, hint, ..fault }));
                     }
                     Some(side_key) if fault.kind == FaultKind::Denied(Denied::Key) => {
@@ -325,7 +324,7 @@ impl Nodes {
         if left_out {
             return Ok(Ok(()));
         }
-        // No key is refused any more: an administrator is changing the rights. To try again might never end.
+        // No key is denied any more, so the ACL is being changed. Fail, because retrying could loop for ever.
         Ok(Err(Fault::new(FaultKind::Denied(Denied::Key), "the rights of this user are changing")))
     }
 

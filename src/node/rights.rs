@@ -6,9 +6,8 @@ use crate::escape::{escape, quote};
 use crate::lease::Key;
 use std::fmt::Write;
 
-/// For a Redis without passwords. Some users have set `REDISCLI_AUTH` for another one.
-const NO_LOGIN_HINT: &str =
-    "it has no password: give none with --password-file, REDLOCK_RUN_PASSWORD, REDISCLI_AUTH or the URL";
+/// For a Redis without a password. `REDISCLI_AUTH` may have been set for another server.
+const NO_LOGIN_HINT: &str = "this Redis has no password: remove yours from --password-file, REDLOCK_RUN_PASSWORD, REDISCLI_AUTH or the URL";
 
 const LOGIN_HINT: &str =
     "set the password with --password-file, REDLOCK_RUN_PASSWORD or the URL, the user with --user";
@@ -87,7 +86,7 @@ fn glob_escape(key: &[u8]) -> String {
     pattern
 }
 
-/// Quotes a word for redis-cli if it must be. `\0` stands for the backslash of an escape that redis-cli reads.
+/// Quotes a word for redis-cli if necessary. A `\0` from [`glob_escape`] becomes the single backslash of `\xHH`.
 fn quote_word(word: &str) -> String {
     if word.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '"' | '\'' | '\\')) {
         return word.to_owned();

@@ -1,7 +1,7 @@
-//! Redis Sentinel: several watchers, which agree on the server that is the master.
+//! Finds the master through Redis Sentinel.
 //!
-//! A Sentinel that is cut off together with an old master still names that one. So this believes what a majority of the
-//! listed Sentinels says, and not the first answer.
+//! A Sentinel that is cut off together with an old master still names that master. We therefore require a majority of
+//! the listed Sentinels to agree.
 
 use super::cluster::Replicas;
 use super::connection::{Access, FindMaster, Place, Timeouts, resolve};
@@ -16,22 +16,20 @@ use redis::{Cmd, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The Sentinels that know a master.
 pub struct Sentinels {
-    /// The name that they have for it.
+    /// The master's name in their configuration.
     pub master: String,
     pub nodes: Vec<Access>,
-    /// For each question to them.
     pub timeouts: Timeouts,
 }
 
 impl Sentinels {
-    /// For a node whose address is only the name of the master.
+    /// Returns the look-up function for [`Access::find_master`].
     pub fn finder(self) -> FindMaster {
         Arc::new(move || self.find())
     }
 
-    /// Waits for the answers.
+    /// Blocks until enough Sentinels have replied.
     fn find(&self) -> Result<Place, Fault> {
         let mut nodes = Nodes::new(self.nodes.clone(), self.timeouts);
         let address = ask(&mut nodes, &["GET-MASTER-ADDR-BY-NAME", &self.master], parse, agreed)?;
@@ -40,8 +38,9 @@ impl Sentinels {
         resolve(&host, port).map(|place| Place { replicas, ..place })
     }
 
-    /// Counts the replicas. A lock does without those that most Sentinels would not promote, but only while the master is
-    /// heard: if it is silent too, they may all be cut off together, and be promoted on the other side.
+    /// Counts the replicas. Those that most Sentinels would not promote need not confirm a lock, but only while the
+    /// Sentinels can reach the master. Otherwise master and replicas may be cut off together, and a replica may be
+    /// promoted on their side of the partition.
     fn replicas(&self, nodes: &mut Nodes) -> Result<Replicas, Fault> {
         let replicas = ask(nodes, &["REPLICAS", &self.master], parse, count_replicas)?;
         let is_heard = |reply| Ok(silence(&parse(reply)?) <= SILENT_MASTER);
@@ -63,7 +62,7 @@ impl Sentinels {
     }
 }
 
-/// Asks all Sentinels, until `judge` can tell the result from the answers so far. `words` follow `SENTINEL`.
+/// Sends `SENTINEL` with `words` to all Sentinels, and waits until `judge` returns a result.
 fn ask<R, T>(
     nodes: &mut Nodes,
     words: &[&str],
@@ -76,9 +75,8 @@ fn ask<R, T>(
         let mut faults: Vec<Fault> = round.answers.into_iter().flatten().filter_map(Result::err).collect();
         for fault in &mut faults {
             if fault.kind == FaultKind::Denied(Denied::Login) {
-                fault.hint = Some(
-                    "a Sentinel's own password stands in its address, as in redis://:PASSWORD@host".into(),
-                );
+                fault.hint =
+                    Some("put a Sentinel's own password in its address, as in redis://:PASSWORD@host".into());
             }
         }
         Fault::joined("too few Sentinels agree", &faults)
@@ -89,9 +87,10 @@ fn said<T>(answers: &Answers<T>) -> impl Iterator<Item = &T> {
     answers.iter().flatten().flatten().map(|said| &said.reply)
 }
 
-/// Counts the replicas as soon as no further answer can change the result. For each replica, the view of a majority counts:
+/// Counts the replicas as soon as no further answer can change the result. For each replica, the view of a majority
+/// counts:
 ///
-/// | the replica | must have a lock |
+/// | the replica | must confirm a lock |
 /// |---|---|
 /// | was silent for too long, or has priority 0, so that no Sentinel would promote it | no |
 /// | was the master before, and does not follow the new one yet: Sentinels prefer any other | if it is the only one, or the Sentinels cannot be asked |

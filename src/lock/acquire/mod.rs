@@ -17,73 +17,72 @@ use std::time::{Duration, SystemTime};
 use verdict::{Attempt, Verdict, Won, may_hold};
 use wait::Waiter;
 
-/// How long a run without a limit waits for a Redis that never said anything: a first-time user or a
-/// cron line must not hang silently.
+/// How long a run without a wait limit waits for the first reply from Redis. A first-time user or a cron job must not
+/// hang silently.
 const FIRST_ANSWER: Duration = Duration::from_secs(10);
 
-/// The same for a run of `--once-per`, if its period is not shorter.
+/// Replaces [`FIRST_ANSWER`] with `--once-per`, capped at the period.
 const TICK_ANSWER: Duration = Duration::from_secs(300);
 
 /// Even the shortest wait gives a healthy Redis this long to answer.
 const SHORTEST_TRY: Duration = Duration::from_millis(100);
 
-/// How long clean-up may take once the caller wants to leave. What is sent by then reaches Redis, answer or
-/// not.
+/// Timeout of the clean-up after giving up. Requests sent by then reach Redis even if we do not wait for the reply.
 const LEAVE: Duration = Duration::from_millis(250);
 
-/// Runs that have asked at once, and have each got some of the nodes, ask again after a time drawn from zero to
-/// this and three times the round. From zero: whoever is first then has all nodes before the next one asks.
+/// After a split vote, each run retries after a random delay between zero and this plus three round trips. The range
+/// starts at zero so that the first run can get all nodes before the next one retries.
 const LOTS: Duration = Duration::from_millis(10);
 
-/// Until one try (`-n`) gives up on a lock that no run has on a majority.
+/// How long a non-blocking run (`-n`) retries after split votes.
 const SPLIT: Duration = Duration::from_secs(2);
 
-/// After an attempt has failed, nodes that have not answered yet have this long to say why, or twice as long as it took the
-/// others.
+/// After a failed attempt, how long to wait for the remaining replies: this, or twice the time the attempt has taken if
+/// that is longer.
 const FOR_THE_OTHERS: Duration = Duration::from_millis(5);
 
-/// An attempt to take the lock whose first request is on its way.
+/// An acquisition in progress, whose first request has been started.
 pub struct Acquisition<'a> {
     nodes: &'a mut Nodes,
     options: &'a LockOptions,
-    /// Hears of each token before it is sent to anybody.
+    /// Called with each new token before it is sent to Redis.
     announce: &'a dyn Fn(Token),
     started: BootTime,
     limit: BootTime,
-    /// The slot that is asked for, and how many others have not been asked since the last wait.
+    /// The index of the current slot. `untried` counts the other slots not tried since the last wait.
     slot: usize,
     untried: usize,
     round: Round<Acquire<'a>>,
-    /// What the present attempt sets.
+    /// The value that the current attempt stores.
     value: LockValue,
     asked_at: BootTime,
-    /// It may have set the key somewhere.
+    /// The current attempt may have set the key on some node.
     may_hold: bool,
-    /// Earlier attempts that were taken back without our hearing whether that was carried out.
+    /// Earlier attempts whose undo not all nodes have confirmed.
     unconfirmed: Vec<LockValue>,
-    /// None of the outer runs holds this lock: it is taken like any other.
+    /// The attempt may take a free lock. If false, it may only join an outer run.
     on_our_own: bool,
-    /// Redis has said something since we began.
+    /// At least one node has replied without an error.
     answered: bool,
-    /// What the try before this one came to.
+    /// Why the previous attempt failed.
     last_seen: Option<NotAcquired>,
-    /// Of the slots that were asked for since the last wait, the one whose lease ends first.
+    /// Of the busy slots tried since the last wait, the one that expires first.
     soonest: Option<Busy>,
     outage: Backoff,
     waiter: Waiter,
 }
 
 impl<'a> Acquisition<'a> {
-    /// Sends the first request. Neither waits nor starts a thread. `announce` hears of each token before it is sent to
-    /// anybody.
+    /// Sends the first request without blocking or starting a thread. Calls `announce` with each token before sending
+    /// it.
     pub fn begin(nodes: &'a mut Nodes, options: &'a LockOptions, announce: &'a dyn Fn(Token)) -> Self {
         let started = BootTime::now();
         let limit = match options.wait_limit {
             WaitLimit::Limit(limit) => started + limit,
             WaitLimit::Once | WaitLimit::Forever => BootTime::NEVER,
         };
-        // One node joins or takes the lock in one step. Of several, some may have forgotten the outer runs:
-        // the others are asked for them first.
+        // With one node, a single request joins or takes the lock. With several, some nodes may have lost an outer
+        // run's lock, so the first attempt only tries to join.
         let on_our_own = nodes.count() == 1 || options.outer_runs.is_empty();
         let value = options.holder.new_attempt(SystemTime::now());
         announce(value.token());
@@ -112,7 +111,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Takes the lock. `report` hears of every answer that makes us wait, and says whether to go on.
+    /// Takes the lock. Calls `report` before each wait, and gives up if it returns false.
     pub fn finish(
         mut self,
         interrupt: &mut dyn Interrupt,
@@ -130,7 +129,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// What comes of the present attempt; `None`: the next one, for which this has waited as long as it should.
+    /// Completes the current attempt. Returns `None` if the caller should retry now; any wait has already happened.
     fn conclude(
         &mut self,
         interrupt: &mut dyn Interrupt,
@@ -159,7 +158,7 @@ impl<'a> Acquisition<'a> {
             Verdict::NotJoined => self.on_our_own = true,
             Verdict::Split(holder) => self.after_split(holder, interrupt)?,
             Verdict::HeldByUs(at) => {
-                // The present attempt may have got other nodes, and is given back after this.
+                // Release the earlier attempt. `after_split` undoes the current one, which may hold other nodes.
                 let (key, token) = (self.key(), self.unconfirmed[at].token());
                 let release = Release { key, token, undoes: true, records: None };
                 let _ = self.nodes.begin(release, BootTime::NEVER);
@@ -183,7 +182,7 @@ impl<'a> Acquisition<'a> {
         self.nodes
             .finish(&mut self.round, BootTime::NEVER, interrupt, |answers| granted(answers).is_some())?;
         if !self.nodes.must_unite() && granted(&self.round.answers) != Some(true) {
-            // Who has it, and what is wrong: the others have a moment to say so.
+            // Wait briefly for the other nodes: their replies may show the holder or the cause of the failure.
             let now = BootTime::now();
             let until = now + FOR_THE_OTHERS.max(2 * now.after(self.asked_at));
             self.nodes.finish(&mut self.round, until, interrupt, |_| false)?;
@@ -191,7 +190,7 @@ impl<'a> Acquisition<'a> {
         Ok(())
     }
 
-    /// A majority has granted the lock: what is left to do before a job may start.
+    /// Does the last steps after a majority has granted the lock. Returns `None` if the caller should retry.
     fn hold(
         &mut self,
         won: Won,
@@ -215,9 +214,9 @@ impl<'a> Acquisition<'a> {
                 }
             }
         }
-        // A signal in this very moment: better no job than one that is told to end at once.
+        // Check for a pending signal, to avoid starting a job that would be stopped at once.
         pause(self.started, interrupt)?;
-        // It counts only while enough of its lease is left to run a job in.
+        // The grant counts only if enough of the lease is left to run a job.
         if BootTime::now() >= lease.term_at {
             let late = Fault::late(&self.nodes.describe(), self.options.timing.ttl());
             self.after_fault(late, interrupt, report)?;
@@ -227,7 +226,7 @@ impl<'a> Acquisition<'a> {
         Ok(Some(Held { slot: self.slot, value: self.value.clone(), lease, fencing, joined, ticks }))
     }
 
-    /// There will be no job: sees to it that the lock does not stay.
+    /// Gives up, and releases the lock in case the first request acquired it.
     pub fn abandon(mut self) {
         self.leave();
     }
@@ -309,7 +308,7 @@ impl<'a> Acquisition<'a> {
         }
         let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.patience_ends();
         if over || !fault.kind.is_temporary() || !report(Progress::Unavailable(&fault)) {
-            // The last try of a wait may have had no time for its answer.
+            // The last attempt may have timed out only because the wait limit was near, so report the previous result.
             let seen = self.last_seen.take().filter(|_| fault.kind == FaultKind::NoAnswer);
             return Err(seen.unwrap_or(NotAcquired::Fault(fault)));
         }
@@ -319,8 +318,8 @@ impl<'a> Acquisition<'a> {
         Ok(pause(until, interrupt)?)
     }
 
-    /// Gives the lock back wherever the present attempt may have got it, and hears the answers until `until`.
-    /// Whatever is asked next comes behind it.
+    /// Releases the lock if the current attempt may have set it, and waits for replies until `until`. Later requests
+    /// are queued after this release.
     fn undo(&mut self, until: BootTime, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         if !std::mem::take(&mut self.may_hold) {
             return Ok(());
@@ -335,7 +334,7 @@ impl<'a> Acquisition<'a> {
         Ok(())
     }
 
-    /// Leaves nothing behind: neither the lock nor a wake-up that may have come to us.
+    /// Undoes the current attempt, and passes on any wake-up that we may have consumed.
     fn leave(&mut self) {
         let limit = BootTime::now() + LEAVE;
         let _ = self.undo(limit, &mut Never);
@@ -345,7 +344,7 @@ impl<'a> Acquisition<'a> {
 
     fn patience_ends(&self) -> BootTime {
         let first_answer = match (self.options.once_per, self.options.wait_limit) {
-            // A tick is worth more patience, but the next one will come.
+            // Wait longer so as not to miss the tick, but not beyond the next one.
             (Some(period), _) => period.length().min(TICK_ANSWER),
             (None, WaitLimit::Forever) => FIRST_ANSWER,
             (None, _) => return self.limit,
@@ -353,7 +352,7 @@ impl<'a> Acquisition<'a> {
         if self.answered { self.limit } else { self.limit.min(self.started + first_answer) }
     }
 
-    /// When what is asked now has to be answered.
+    /// The deadline for a request sent now.
     fn answer_due(&self) -> BootTime {
         self.patience_ends().max(BootTime::now() + SHORTEST_TRY)
     }

@@ -1,4 +1,4 @@
-//! After a majority has granted the lock, and before a job starts: what all nodes have to know of it.
+//! Brings all nodes up to date after a majority has granted the lock, before the job starts.
 
 use crate::clock::BootTime;
 use crate::lease::{Key, LockValue, Newest, Seen};
@@ -8,14 +8,14 @@ use crate::node::{Answers, Fault, Interrupt, Interrupted, Nodes, Repair, Repaire
 
 pub(super) enum Repairing {
     Done,
-    /// A majority has the lock no more.
+    /// No majority confirmed that we still hold the lock.
     NotOurs,
-    /// The only node has not answered.
+    /// There is only one node, and the request failed.
     Fault(Fault),
 }
 
-/// Tells all nodes the fencing token, which is the largest that one of them has given: whoever comes next gets a larger one
-/// from any majority. And with `--newest` the number of this run, which is about to start.
+/// Stores on all nodes the largest fencing token that any of them issued, so that the next holder gets a larger one
+/// from any majority. With `--newest`, also stores this run's number.
 pub(super) fn repair(
     nodes: &mut Nodes,
     options: &LockOptions,

@@ -5,41 +5,37 @@ use crate::lease::{Key, LockValue, Newest, OuterRuns, Schedule, Tick, TickRecord
 use crate::lock::round::fault_of;
 use crate::node::{Answer, Answers, Busy, Fault, Grant};
 
-/// One attempt to take the lock.
 pub(super) struct Attempt<'a> {
-    /// What it sets at the key.
     pub(super) value: &'a LockValue,
-    /// Earlier attempts that were taken back without an answer. Their value may still stand somewhere.
+    /// Earlier attempts whose undo was not confirmed. Some nodes may still store their values.
     pub(super) unconfirmed: &'a [LockValue],
     /// No outer run is known to hold the lock, so it may be taken.
     pub(super) on_our_own: bool,
-    /// The outer runs, of which one may share the lock with this one.
     pub(super) outer_runs: &'a OuterRuns,
     /// For messages.
     pub(super) key: &'a Key,
 }
 
-/// What an attempt came to.
 #[derive(Debug)]
 pub(super) enum Verdict {
     /// A majority has granted it.
     Won(Won),
-    /// One other run has it, on a majority of the nodes. Also names one of these.
+    /// Another run holds a majority. Includes the index of one of its nodes.
     Busy(Busy, usize),
-    /// No outer run has it: it may be taken.
+    /// No outer run holds the lock, so the next attempt may take it.
     NotJoined,
-    /// No run has a majority: several have asked at once, or one is just leaving. Where most nodes are taken, names one
-    /// of those who have them.
+    /// No run has a majority: several tried at once, or one is releasing. Includes one of the holders if too many nodes
+    /// are taken for us to win.
     Split(Option<Busy>),
-    /// An earlier attempt of ours, by this place among the doubtful, still holds nodes: no other run has the lock.
+    /// An earlier attempt of ours, at this index in `unconfirmed`, still holds some nodes.
     HeldByUs(usize),
-    /// This node has our value already: it was asked twice, under two names.
+    /// The node at this index already has our value, so it is configured twice under different names.
     NamedTwice(usize),
-    /// The run of this tick has been completed; and when this one was asked for.
+    /// This tick has already been completed. Includes the request time of our run.
     Done(Box<TickRecord>, u64),
     /// This newer run has been started.
     Outdated(Box<Newest>),
-    /// A majority cannot be had.
+    /// Too many nodes failed for a majority.
     Fault(Fault),
 }
 
@@ -64,7 +60,6 @@ pub(super) fn may_hold(answers: &Answers<Grant>) -> bool {
 }
 
 impl Attempt<'_> {
-    /// Judges the answers of all nodes.
     pub(super) fn judge(&self, answers: Answers<Grant>) -> Verdict {
         let (nodes, majority) = (answers.len(), Votes::majority(answers.len()));
         let mut won = Won { since: BootTime::NEVER, fencing: None, joined: false, ticks: vec![None; nodes] };
@@ -92,7 +87,8 @@ impl Attempt<'_> {
                     continue;
                 }
                 Grant::Free => continue,
-                // One node that knows is enough: whoever completed the run has told a majority.
+                // One such reply is enough: the record was written to a majority, which may share only one node with
+                // ours.
                 Grant::Done(mark, asked) => return Verdict::Done(mark, asked),
                 Grant::Outdated(newest) => return Verdict::Outdated(newest),
             }
@@ -134,8 +130,8 @@ mod tests {
     use crate::node::{Answer, Busy, Fault, Grant};
     use std::time::SystemTime;
 
-    /// What a node says: `t` taken, `j` joined, `f` free, `.` nothing, `!` a fault, `?` a fault after which the key may be
-    /// set; `a`, `b` held by another run, `o` by our own attempt, `d` by an earlier one.
+    /// `answers` has one character per node: `t` taken, `j` joined, `f` free, `.` no reply, `!` a fault, `?` a fault
+    /// after which the key may be set; `a`, `b` held by another run, `o` by our own attempt, `d` by an earlier one.
     fn verdict(answers: &str, on_our_own: bool) -> String {
         let attempt = || Holder::new("u", "h", 1, "p", None).new_attempt(SystemTime::UNIX_EPOCH);
         let [ours, earlier, a, b] = [attempt(), attempt(), attempt(), attempt()];
@@ -191,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_decides_and_what_is_left_says_why_there_is_none() {
+    fn the_verdict_is_a_win_or_the_reason_for_no_majority() {
         for (answers, expected) in [
             ("t", "won since 10 fencing Some(0), may hold"),
             ("a", "busy true at 0"),
@@ -211,7 +207,7 @@ mod tests {
         ] {
             assert_eq!(verdict(answers, true), expected, "{answers}");
         }
-        // An outer run that some nodes have forgotten is looked for first.
+        // Attempts that may only join an outer run.
         assert_eq!(verdict("fff", false), "NotJoined");
         assert_eq!(verdict("jff", false), "split false, may hold");
     }

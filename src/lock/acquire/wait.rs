@@ -1,4 +1,4 @@
-//! Waits until the lock may be free: for a release that wakes us, else for a while.
+//! Waits until the lock may be free: until a release wakes us or a timeout passes.
 
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Key, Seen, SideKey, jitter};
@@ -8,30 +8,30 @@ use crate::node::{
 };
 use std::time::Duration;
 
-/// When a wait is first told to the user; the first pause ends here so that it can be.
+/// When the user first gets a message about the wait. The first pause ends then, so that the message is on time.
 const FIRST_REPORT: Duration = Duration::from_millis(400);
 
-/// Redis ends a wait for a release up to a tenth of a second late, and its answer takes a moment.
+/// Added to the timeout of BLPOP: Redis ends it up to 100 ms late, and the reply takes time to arrive.
 const LATE: Duration = Duration::from_millis(250);
 
-/// A waiter asks again after at most this, woken or not: (waited so far, cap).
+/// Maximum pause between attempts without a wake-up: (while the total wait is below this, the pause).
 const CAPS: [(Duration, Duration); 2] =
     [(Duration::from_secs(10), Duration::from_secs(1)), (Duration::from_secs(30), Duration::from_secs(2))];
 
 /// The cap after all of [`CAPS`].
 const LONGEST_CAP: Duration = Duration::from_secs(5);
 
-/// While a waiter hears of one slot only, it asks for the others this often.
+/// How often to retry the other slots when BLPOP can watch only one.
 const ELSEWHERE: Duration = Duration::from_secs(1);
 
 pub(super) struct Waiter {
     started: BootTime,
     polling: Backoff,
-    /// The node whose wake-up may have come to us, while no attempt has made use of it.
+    /// The index of the node from which we may have consumed a wake-up that no attempt has used yet.
     woken_at: Option<usize>,
     /// No release can wake us.
     pub(super) polls: bool,
-    /// Since the server, or a proxy before it, has no BLPOP. Nobody can change that: it is not told.
+    /// The server or its proxy lacks BLPOP. The user cannot fix that, so no warning is printed.
     pub(super) has_no_blpop: bool,
 }
 
@@ -46,8 +46,8 @@ impl Waiter {
         self.woken_at = None;
     }
 
-    /// Waits behind `busy`, which `place` has named, until `limit` at most. Whatever comes, the lock has to be asked for
-    /// again: at the slot that is given, if one was released.
+    /// Waits for the release of `busy`, which the node at `index` reported, at most until `limit`. Returns the slot to
+    /// try next: the released one, or else `slot`. The lock may still be busy.
     pub(super) fn wait(
         &mut self,
         nodes: &mut Nodes,
@@ -72,7 +72,7 @@ impl Waiter {
         }
         let mut until = now + longest;
         if can_be_woken {
-            // The slots of a cluster lie on several servers, and a connection can wait at one.
+            // In a cluster the slots are on different servers, and a connection can block on only one.
             let one = nodes.are_clusters() && slots.len() > 1;
             let (first, heard, longest) =
                 if one { (slot, &slots[slot..=slot], longest.min(ELSEWHERE)) } else { (0, slots, longest) };
@@ -106,7 +106,7 @@ impl Waiter {
         let limit = began + longest + LATE;
         Ok(match nodes.ask_one(place, AwaitRelease { slots, longest }, limit, interrupt)? {
             Ok(Woken::At(slot)) => Slept::Woken(slot),
-            // Some proxies answer at once that there is nothing.
+            // Check the elapsed time: some proxies reply to BLPOP at once with nil.
             Ok(Woken::No) if BootTime::now().after(began) >= longest / 2 => Slept::Long,
             Ok(Woken::No) => Slept::TooShort,
             Ok(Woken::Foreign(slot, element)) => {
@@ -123,7 +123,7 @@ impl Waiter {
         })
     }
 
-    /// We leave. A wake-up that may have come to us is left for another waiter.
+    /// Passes a wake-up that we may have consumed on to another waiter.
     pub(super) fn leave(&self, nodes: &mut Nodes, key: &Key, limit: BootTime) {
         if let Some(place) = self.woken_at.filter(|_| !self.polls) {
             let _ = nodes.ask_one(place, pass_on(key), limit, &mut Never);
@@ -136,11 +136,10 @@ impl Waiter {
     }
 }
 
-/// How a wait at a node ended.
 enum Slept {
-    /// The slot at this place among those waited for was released.
+    /// The watched slot with this index was released.
     Woken(usize),
     Long,
-    /// There was no wait worth the name, and another would be over as soon.
+    /// BLPOP failed or returned early. The caller must pause to avoid a busy loop.
     TooShort,
 }

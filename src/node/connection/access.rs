@@ -7,7 +7,7 @@ use crate::node::address::{Address, Credentials};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What it takes to use a node.
+/// Everything needed to connect and log in to a node.
 #[derive(Clone)]
 pub struct Access {
     pub address: Address,
@@ -18,7 +18,7 @@ pub struct Access {
     pub find_master: Option<FindMaster>,
 }
 
-/// Gives the present access to all nodes, before each new connection; `None`: it is not known.
+/// Reloads the passwords and certificates of all nodes before each new connection. Returns `None` on failure.
 pub type Renewal = Arc<dyn Fn() -> Option<Vec<Access>> + Send + Sync>;
 
 impl Access {
@@ -28,15 +28,16 @@ impl Access {
     }
 }
 
-/// A changed password often reaches the server first, and our file up to a minute later.
+/// How long after the last success a rejected password counts as temporary. A rotated password often reaches our file
+/// up to a minute after the server.
 const FILE_IS_LATE: Duration = Duration::from_secs(120);
 
-/// The present access to one node.
+/// The most recently loaded [`Access`] of one node.
 pub(in crate::node) struct CurrentAccess {
     pub(in crate::node) access: Access,
-    /// Where new access comes from, and the index of this node there.
+    /// The reload function, and this node's index in its result.
     pub(in crate::node) renewal: Option<(Renewal, usize)>,
-    /// When the node last accepted us.
+    /// When the last successful request was sent.
     pub(in crate::node) let_in: Option<BootTime>,
 }
 

@@ -12,14 +12,14 @@ use std::time::Duration;
 /// Idle time before TCP probes the other side. Common proxies close a connection after 30 s of silence.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// The pause before another try at a unix socket whose queue is full: the kernel offers nothing to wait for.
+/// The pause before retrying a unix socket whose backlog is full, since that state cannot be polled.
 const FULL_QUEUE: Duration = Duration::from_millis(5);
 
 pub(super) struct Connecting {
-    /// The address that is tried, then those after it.
+    /// The remaining addresses, the current one first.
     targets: VecDeque<SockAddr>,
     socket: Option<Socket>,
-    /// How long the kernel keeps trying to deliver what we send.
+    /// The command timeout, from which `TCP_USER_TIMEOUT` is derived.
     response: Duration,
     since: BootTime,
     until: BootTime,
@@ -27,7 +27,8 @@ pub(super) struct Connecting {
     turn_ends: BootTime,
     /// After [`FULL_QUEUE`]: when to try again.
     again_at: BootTime,
-    /// What happened at the first address. This is what the user should see: the system may be unable to use the last ones.
+    /// The error of the first address. We report this one, because the system may be unable to use the later addresses
+    /// at all.
     first: Option<Fault>,
 }
 
@@ -85,7 +86,7 @@ impl Connecting {
         Err(self.first.take().unwrap_or(Fault::timed_out(self.until.after(self.since))))
     }
 
-    /// Whether the socket is connected: a further connect(2) says how the first one went.
+    /// Returns whether the socket is connected. Repeating connect(2) yields the result of the first call.
     fn connect(&mut self, target: &SockAddr) -> io::Result<bool> {
         let socket = match &self.socket {
             Some(socket) => socket,
@@ -108,7 +109,8 @@ impl Connecting {
         if !target.is_unix() {
             socket.set_tcp_nodelay(true)?;
             socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
-            // If the server is dead, the socket fails soon after our timeout, and does not go on accepting a release.
+            // If the server is dead, make the socket fail soon after our timeout, so that a release is not written to a
+            // dead connection.
             socket.set_tcp_user_timeout(Some(self.response * 2))?;
         }
         Ok(socket)

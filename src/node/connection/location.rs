@@ -1,5 +1,5 @@
-//! Where a node is at present: at its address, where another server of its cluster has sent us, or where its Sentinels say.
-//! And how many replicas there must confirm a lock.
+//! Tracks which server currently serves a node (the configured address, the target of a cluster redirection, or the
+//! master that Sentinels name), and how many of its replicas must confirm a lock.
 
 use crate::clock::BootTime;
 use crate::escape::escape;
@@ -17,24 +17,24 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// How long a count of the replicas is used. A replica that is new since then copies all locks before it can be promoted.
+/// How long the replica count is cached. A replica added meanwhile copies all locks before it can be promoted.
 const REPLICAS_STAY: Duration = Duration::from_secs(10);
 
 pub(in crate::node) struct Location {
     pub(in crate::node) address: Address,
-    /// If set, the only address of the host name that is used.
+    /// If set, connect only to this one of the host's IP addresses.
     pub(in crate::node) only: Option<SocketAddr>,
-    /// Where a server of the cluster has sent us, and whether we must say `ASKING` there.
+    /// The target of a cluster redirection, and whether it requires `ASKING`.
     moved: Option<(Endpoint, bool)>,
     /// What the last look-up found.
     place: Option<Place>,
-    /// The look-up under way. The next request goes on with it, so that a slow name server is not asked anew each time.
+    /// The look-up in progress. It outlives a request, so that retries do not start over with a slow name server.
     lookup: Option<Lookup>,
-    /// Whether the server belongs to a cluster; `None`: it has not shown that yet.
+    /// Whether the server belongs to a cluster; `None` if not known yet.
     pub(in crate::node) in_cluster: Option<bool>,
-    /// The servers of the cluster. Each can take the place of the one at the address.
+    /// The servers of the cluster, as fallbacks for the configured address.
     others: Vec<Endpoint>,
-    /// Which of `others` is used, counted from 1; 0: the one at the address.
+    /// Which of `others` is in use, counted from 1; 0 means the configured address.
     other: usize,
     /// The replicas, and when they were counted.
     replicas: Option<(Replicas, BootTime)>,
@@ -70,12 +70,11 @@ impl Location {
         }
     }
 
-    /// Whether we must say `ASKING` before a request.
     pub(in crate::node) fn must_say_asking(&self) -> bool {
         self.moved.as_ref().is_some_and(|(_, asking)| *asking)
     }
 
-    /// After a connection was closed: the next one goes to the address again.
+    /// Forgets any redirection after a connection was closed.
     pub(in crate::node) fn go_back(&mut self) {
         if !self.has_sentinels() {
             self.replicas = None;
@@ -85,7 +84,7 @@ impl Location {
         }
     }
 
-    /// Goes where a server of the cluster has sent us. An empty host stands for that server's own.
+    /// Follows a cluster redirection. An empty host means the host of the current server.
     pub(in crate::node) fn go_to(&mut self, host: &str, port: u16, asking: bool) {
         let host = match self.endpoint() {
             Endpoint::Tcp(here, _) if matches!(host, "" | "?") => here.clone(),
@@ -116,8 +115,8 @@ impl Location {
         endpoints.contains(&self.address.endpoint) || found.any(|address| endpoints.contains(&address))
     }
 
-    /// Looks the host's name up, or asks the Sentinels; `None`: that is under way. `sets`: this is for a request that may set
-    /// the lock's key.
+    /// Resolves the host name or asks the Sentinels. Returns `None` while that is in progress. `sets` is true if the
+    /// pending request may set the lock's key.
     pub(in crate::node) fn find(
         &mut self,
         find_master: Option<&FindMaster>,
@@ -157,8 +156,8 @@ impl Location {
         matches!(self.address.endpoint, Endpoint::Master(_))
     }
 
-    /// Takes note of the reply to `CLUSTER NODES`. An error means that the server is in no cluster, or that we may not ask:
-    /// then locks count without replicas.
+    /// Stores the reply to `CLUSTER NODES`. After an error reply (no cluster, or no permission), locks need no
+    /// confirmation by replicas.
     pub(in crate::node) fn hear_of_cluster(&mut self, reply: &Value, now: BootTime) {
         let cluster = Cluster::read(reply).ok();
         self.replicas = Some((cluster.as_ref().map(Cluster::replicas).unwrap_or_default(), now));
@@ -166,14 +165,14 @@ impl Location {
         self.others = cluster.map(|cluster| cluster.endpoints()).unwrap_or_default();
     }
 
-    /// Whether the replicas were not counted lately, or some were left out, which may be back.
+    /// Whether the replica count is stale, or excludes replicas that may have recovered.
     pub(in crate::node) fn must_count_replicas(&self, now: BootTime) -> bool {
         self.replicas.is_none_or(|(replicas, counted_at)| {
             replicas.needed < replicas.known || now.after(counted_at) > REPLICAS_STAY
         })
     }
 
-    /// Locks count without replicas: this user has no right to wait for them.
+    /// Stops requiring confirmation by replicas, for a user who may not run `WAIT`.
     pub(in crate::node) fn do_without_replicas(&mut self, now: BootTime) {
         self.replicas = Some((Replicas::default(), now));
     }
@@ -192,15 +191,16 @@ pub struct Place {
 }
 
 impl Place {
-    /// While the Sentinels do not answer, a lock can still be renewed and given back where it was taken: as long as all
-    /// replicas confirm that, none can have become the master. At least one must, since one that was down may be back.
+    /// While the Sentinels are unreachable, a lock can still be renewed and released on the last known master: if all
+    /// replicas confirm the request, none has been promoted. At least one must confirm, since a replica that was down
+    /// may be back.
     fn without_sentinels(self) -> Self {
         let needed = self.replicas.needed_cut_off.max(self.replicas.known.min(1));
         Self { replicas: Replicas { needed, ..self.replicas }, ..self }
     }
 }
 
-/// Finds a master, and waits for that: the thread that keeps a lock must not call it.
+/// Asks the Sentinels for the master. Blocks, so the renewer thread must not call it directly.
 pub(in crate::node) type FindMaster = Arc<dyn Fn() -> Result<Place, Fault> + Send + Sync>;
 
 /// A look-up in a thread of its own: the system's resolver has no deadline, and cannot be interrupted.

@@ -1,7 +1,7 @@
 //! The connection to one Redis, as a state machine that never waits.
 //!
-//! [`Connection::ask`] sends a request as far as it can at once. [`Connection::advance`] does the rest: call it when the
-//! descriptor that [`Connection::waits_for`] gives is ready, or the time that it gives has come. A new connection logs in and
+//! [`Connection::ask`] sends a request as far as it can at once. [`Connection::advance`] does the rest: call it after
+//! waiting for the descriptor or the deadline that [`Connection::waits_for`] returns. A new connection logs in and
 //! selects the database before the request.
 
 mod access;
@@ -30,7 +30,7 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 use stream::{Stream, Transport};
 
-/// The number of no round: such answers are ignored.
+/// The round number of requests whose replies are ignored.
 const NO_ROUND: u32 = 0;
 
 /// How long network operations may take.
@@ -42,13 +42,12 @@ pub struct Timeouts {
     pub command: Duration,
 }
 
-/// A request that is to be sent.
 pub(super) struct Outgoing {
     pub(super) bytes: Vec<u8>,
     pub(super) round: u32,
-    /// How long Redis may hold the answer back.
+    /// How long the command may block in Redis; added to the timeout.
     pub(super) extra: Duration,
-    /// When the node counts as silent, even if a timeout is longer.
+    /// A deadline that caps all timeouts.
     pub(super) limit: BootTime,
     pub(super) effect: Effect,
     /// The reply does not show whether the server belongs to a cluster.
@@ -64,7 +63,7 @@ pub enum Effect {
     Sets,
     /// It may lengthen the lease.
     Lengthens,
-    /// It may take our token away.
+    /// It may remove our token.
     Frees,
 }
 
@@ -73,14 +72,14 @@ pub(super) struct Connection {
     pub(super) location: Location,
     pub(super) current: CurrentAccess,
     timeouts: Timeouts,
-    /// Whether the next renewal asks the server to tell us when the lock changes.
+    /// Whether the next renewal subscribes to change notifications.
     pub(super) wants_to_listen: bool,
     state: State,
     /// The request that is sent as soon as the connection is ready.
     outgoing: Option<Outgoing>,
     /// Releases that timed out before there was a connection. They are sent before the next request.
     unsent: Vec<Vec<u8>>,
-    /// Connections that were given up although their requests may still set the key.
+    /// Abandoned connections whose pending requests may still set the key.
     given_up: Vec<Stream>,
     /// When the present step began, and when it times out.
     step: (BootTime, BootTime),
@@ -88,7 +87,7 @@ pub(super) struct Connection {
 
 enum State {
     Closed,
-    /// The host's name is looked up.
+    /// The host name is being resolved, or the Sentinels are being asked.
     Naming,
     Connecting(Connecting),
     /// There is no connection; [`Connection::advance`] gives the reason.
@@ -141,8 +140,8 @@ impl Connection {
             }
         }
         if outgoing.effect == Effect::Frees {
-            // On the old connections the release cannot overtake the requests that may still set the key. It is also sent on the
-            // new one, since the old ones may be dead. Only there we read the reply.
+            // Send the release on the abandoned connections, where it cannot overtake the requests that may set the
+            // key. They may be dead, so it is also sent on the new connection, and only that reply is read.
             for mut stream in self.given_up.drain(..) {
                 stream.queue(&outgoing.bytes);
                 stream.flush();
@@ -170,21 +169,21 @@ impl Connection {
         self.send(now);
     }
 
-    /// Forgets the connection. The next request goes to the address again, and looks its name up.
+    /// Drops the connection. The next request resolves the configured address again.
     pub(super) fn close(&mut self) {
         self.state = State::Closed;
         self.outgoing = None;
         self.location.go_back();
     }
 
-    /// Goes where a server of the cluster has sent us. An empty host stands for that server's own.
+    /// Drops the connection and follows a cluster redirection.
     pub(super) fn go_to(&mut self, host: &str, port: u16, asking: bool) {
         (self.state, self.outgoing) = (State::Closed, None);
         self.location.go_to(host, port, asking);
     }
 
-    /// Whether the server has told us that the lock has changed, and a descriptor that is readable when it tells us so or is
-    /// gone; `None`: it does not tell us.
+    /// Returns whether a change notification has arrived, and a descriptor that becomes readable on the next one or on
+    /// disconnect. `None` unless the connection is subscribed and idle.
     pub(super) fn listener(&mut self) -> Option<(bool, BorrowedFd<'_>)> {
         match &mut self.state {
             State::Session(session) if session.listens && !session.is_owed() => {
@@ -204,8 +203,8 @@ impl Connection {
         self.outgoing = None;
     }
 
-    /// Whether we must not close this connection yet: a server that cannot send its reply to the request that sets the key
-    /// drops the release behind it. (Over TCP without TLS it goes on reading.)
+    /// Whether closing now could lose a release. If a server cannot send its reply to a request that sets the key, it
+    /// discards the release queued after it. (Over plain TCP it keeps reading.)
     pub(super) fn needs_patience(&self) -> bool {
         let State::Session(session) = &self.state else { return false };
         let drops = matches!(self.location.address.endpoint, Endpoint::Unix(_))
@@ -236,7 +235,7 @@ impl Connection {
                 Ok(Received::RawAnswer(answer)) => return Some(Ok(answer)),
                 Ok(Received::Cluster(reply)) => self.location.hear_of_cluster(&reply, now),
                 Ok(Received::MayNotWait(_)) if self.location.in_cluster == Some(true) => {
-                    // Earlier releases did not ask administrators for the right to WAIT there.
+                    // The ACL recommended by earlier versions does not allow WAIT in a cluster.
                     self.location.do_without_replicas(now);
                 }
                 Ok(Received::MayNotWait(fault)) => {
@@ -269,8 +268,8 @@ impl Connection {
         }
     }
 
-    /// After a failure: the next connection goes to another server of the cluster, and does without [`Pending::Listen`] if this
-    /// one has not answered it, since some proxies hang up on a command that they do not know.
+    /// After a failure, switches to another server of the cluster. Also stops subscribing if [`Pending::Listen`] got no
+    /// reply, since some proxies disconnect on unknown commands.
     fn leave_server(&mut self) {
         self.location.look_elsewhere();
         self.wants_to_listen &=
@@ -281,8 +280,8 @@ impl Connection {
         State::Connecting(Connecting::new(targets, self.timeouts.command, self.step))
     }
 
-    /// After a request that changes a lock: has Redis answer when enough replicas have carried it out. Gives the answer to the
-    /// request if no replica must.
+    /// Sends `WAIT` after a request that changes a lock. If no replica needs to confirm, returns the request's answer
+    /// instead.
     fn wait_for_replicas(&mut self, now: BootTime) -> Option<RawAnswer> {
         let needed = self.location.replicas().needed;
         let State::Session(session) = &mut self.state else { return None };

@@ -7,9 +7,7 @@ use crate::node::fault::{Denied, Fault};
 use redis::{Cmd, Value};
 use std::collections::VecDeque;
 
-/// The reply to a request.
 pub(in crate::node) struct RawAnswer {
-    /// The round that the request belongs to.
     pub(in crate::node) round: u32,
     pub(in crate::node) reply: Value,
     /// Just before the request was sent.
@@ -18,14 +16,14 @@ pub(in crate::node) struct RawAnswer {
     pub(in crate::node) replicated: bool,
 }
 
-/// Something that was sent and has no reply yet.
+/// A command that was sent and has no reply yet.
 #[derive(PartialEq, Eq)]
 pub(super) enum Pending {
     Login,
     Database,
-    /// Tells a server of a cluster that another one has sent us.
+    /// `ASKING`, after an `ASK` redirection.
     Asking,
-    /// Asks the server to tell us when keys change that we have read. Not every server can do that, or lets us.
+    /// Subscribes to change notifications. The server may not support or allow that.
     Listen,
     Request {
         round: u32,
@@ -35,7 +33,7 @@ pub(super) enum Pending {
     },
     /// After a request: asks a server of a cluster for its replicas.
     Cluster,
-    /// After a request: waits until so many replicas have carried it out.
+    /// `WAIT` for this many replicas to confirm the preceding request.
     Replicas(usize),
 }
 
@@ -43,18 +41,17 @@ pub(super) enum Pending {
 pub(super) struct Session {
     pub(super) stream: Stream,
     pending: VecDeque<Pending>,
-    /// The login failed. Only the reply to the request shows whether Redis has carried it out all the same.
+    /// The login error, kept until the request's reply shows whether Redis executed the request anyway.
     refused: Option<Fault>,
     /// The answer to a request that the replicas have not confirmed yet.
     pub(super) unconfirmed: Option<RawAnswer>,
-    /// We have asked the server to tell us of changes, and it has not refused.
+    /// We have subscribed to change notifications, and the server has not refused.
     pub(super) listens: bool,
 }
 
-/// What has come in.
 pub(super) enum Received {
     Nothing,
-    /// The reply to something before a request: the next thing may be sent.
+    /// An intermediate reply, such as that to `AUTH`. The caller should continue.
     Step,
     /// The reply to [`Pending::Cluster`]. The answer to the request is in [`Session::unconfirmed`].
     Cluster(Value),
@@ -83,14 +80,13 @@ impl Session {
         self.ask(&command.get_packed_command(), pending);
     }
 
-    /// Asks the server to tell us when others change keys that we have read.
+    /// Subscribes to notifications when other clients change keys that we have read.
     pub(super) fn listen(&mut self) {
         self.ask_for(Pending::Listen, redis::cmd("HELLO").arg(3));
         self.ask_for(Pending::Listen, redis::cmd("CLIENT").arg("TRACKING").arg("ON").arg("NOLOOP"));
         self.listens = true;
     }
 
-    /// Whether a reply is missing.
     pub(super) fn is_owed(&self) -> bool {
         !self.pending.is_empty()
     }
@@ -104,19 +100,18 @@ impl Session {
         self.pending.iter().any(|pending| matches!(pending, Pending::Request { sets: true, .. }))
     }
 
-    /// Whether Redis may have carried out a request that has no answer yet, or no confirmed one.
+    /// Whether Redis may have executed a request whose reply or replica confirmation is still pending.
     pub(super) fn may_have_asked(&self) -> bool {
         let has_asked = self.pending.iter().any(|pending| matches!(pending, Pending::Request { .. }));
         self.unconfirmed.is_some() || has_asked && self.stream.is_flushed()
     }
 
-    /// The next reply, or why there will be none.
     pub(super) fn hear(&mut self) -> Result<Received, Fault> {
         let reply = match self.stream.receive() {
             Ok(None) => return Ok(Received::Nothing),
             Ok(Some(reply)) => reply,
             Err(fault) => {
-                // A server with too many clients says so and hangs up.
+                // Prefer an earlier error reply: a server with too many clients sends one and disconnects.
                 let fault = self.refused.take().unwrap_or(fault);
                 return Err(Fault { maybe_done: self.may_have_asked(), ..fault });
             }

@@ -10,7 +10,7 @@ use socket2::Socket;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 
-/// Most bytes of one reply. The longest that we ask for, a page of a listing, has about a thousand keys.
+/// Maximum size of a reply, in bytes. The largest expected one is a `SCAN` page of about a thousand keys.
 const LONGEST_REPLY: usize = 2 * 1024 * 1024;
 
 /// The first byte with which a server that wants TLS answers a plain request.
@@ -25,9 +25,9 @@ pub(super) struct Stream {
     source: Source,
     parser: Parser,
     unsent: Vec<u8>,
-    /// Why nothing more can be sent. What the server said before it hung up can still be read.
+    /// The write error, if any. Replies sent before the server disconnected can still be read.
     broken: Option<io::Error>,
-    /// The server has told us that a key has changed.
+    /// A change notification has arrived.
     told: bool,
 }
 
@@ -66,18 +66,16 @@ impl Stream {
         }
     }
 
-    /// Whether the system has taken everything. Until then the server has only a part of the last command, and does not carry
-    /// it out.
+    /// Whether all bytes were written to the socket. Until then the last command is incomplete, so the server cannot
+    /// have executed it.
     pub(super) fn is_flushed(&self) -> bool {
         self.unsent.is_empty() && !self.is_handshaking() && !self.tls().is_some_and(|tls| tls.wants_write())
     }
 
-    /// Whether the server has not yet proved who it is.
     pub(super) fn is_handshaking(&self) -> bool {
         self.tls().is_some_and(|tls| tls.is_handshaking())
     }
 
-    /// `None`: the connection does without TLS.
     pub(super) fn tls(&self) -> Option<&ClientConnection> {
         match &self.source.transport {
             Transport::Plain(_) => None,
@@ -85,10 +83,10 @@ impl Stream {
         }
     }
 
-    /// The next reply; `None`: not yet all of it.
+    /// Returns the next reply, or `None` if it is incomplete.
     ///
-    /// The parser reads ahead, so a reply may be there while the socket is empty: wait for the socket only
-    /// after this has given `None`.
+    /// The parser reads ahead, so a reply may be there while the socket is empty: wait for the socket only after this
+    /// has returned `None`.
     pub(super) fn receive(&mut self) -> Result<Option<Value>, Fault> {
         loop {
             match self.receive_any()? {
@@ -98,8 +96,8 @@ impl Stream {
         }
     }
 
-    /// Whether the server has told us of a change since the last call. Only for a connection without a request: the message
-    /// may have come with the last reply.
+    /// Whether a change notification has arrived since the last call, perhaps buffered with the last reply. Call this
+    /// only when no reply is pending.
     pub(super) fn was_told(&mut self) -> bool {
         let _ = self.receive();
         std::mem::take(&mut self.told)
@@ -155,7 +153,7 @@ impl Stream {
 }
 
 fn garbled(reason: &str) -> Fault {
-    let text = format!("what answers does not speak the Redis protocol: {}", escape(reason.as_bytes()));
+    let text = format!("the server does not speak the Redis protocol: {}", escape(reason.as_bytes()));
     Fault::new(FaultKind::NotRedis, text)
 }
 

@@ -1,4 +1,4 @@
-//! TLS: how a server proves that it is the right one, and how we prove who we are.
+//! TLS connections, certificate verification and client certificates.
 
 use crate::duration::show;
 use crate::escape::escape;
@@ -16,7 +16,6 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings of TLS.
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,
@@ -24,7 +23,7 @@ pub struct Tls {
     name: Option<ServerName<'static>>,
 }
 
-/// Our certificate with those that lead from it to its authority, and its key.
+/// The client certificate chain and its private key.
 pub type OwnCertificate = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 impl Tls {
@@ -34,10 +33,11 @@ impl Tls {
         own: Option<OwnCertificate>,
         name: Option<ServerName<'static>>,
     ) -> Result<Self, Error> {
-        // It is deprecated because its key exchange cannot resist quantum computers. The provider that can needs CMake to build.
+        // The ring provider is deprecated because it has no post-quantum key exchange. The alternative needs CMake to
+        // build.
         #[allow(deprecated)]
         let mut provider = ring::default_provider();
-        // A handshake begins with the first one. X25519 costs a fifth of what P-384 does.
+        // The handshake offers the first group. X25519 costs a fifth of P-384.
         provider.kx_groups =
             vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
         let provider = Arc::new(provider);
@@ -103,7 +103,7 @@ impl Read for TlsStream {
                 return Ok(0);
             }
             let processed = self.session.process_new_packets();
-            // Sends the next message of the handshake, or tells the server why there is none.
+            // Sends the next handshake message, or an alert if processing failed.
             let flushed = self.flush();
             processed.map_err(io::Error::other)?;
             if let Err(error) = flushed
@@ -121,7 +121,7 @@ pub(super) fn no_answer(after: Duration) -> Fault {
         .with_hint("if this port speaks no TLS, write redis:// instead of rediss://")
 }
 
-/// Why a connection has failed, also one without TLS.
+/// Converts an I/O error of a TLS or plain connection.
 pub(super) fn fault_of(error: &io::Error) -> Fault {
     let from_tls = error.get_ref().and_then(|error| error.downcast_ref());
     from_tls.map_or_else(|| Fault::disconnected(error), fault_of_handshake)
@@ -132,7 +132,7 @@ fn fault_of_handshake(error: &Error) -> Fault {
     use rustls::CertificateError as Certificate;
     let (text, hint) = match error {
         Error::InvalidCertificate(Certificate::ApplicationVerificationFailure) => (
-            "its certificate is signed by itself".to_owned(),
+            "its certificate is self-signed".to_owned(),
             "copy it from the server, and name it with --cacert FILE",
         ),
         Error::InvalidCertificate(Certificate::UnknownIssuer) => (
@@ -148,7 +148,7 @@ fn fault_of_handshake(error: &Error) -> Fault {
             let names = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
             (
                 format!("its certificate is for {names}, not for {}", expected.to_str()),
-                "connect to one of these names, or say with --sni NAME for whom it must be",
+                "connect to one of these names, or set the expected name with --sni NAME",
             )
         }
         Error::InvalidCertificate(Certificate::Expired | Certificate::ExpiredContext { .. }) => {
@@ -163,11 +163,12 @@ fn fault_of_handshake(error: &Error) -> Fault {
         ),
         Error::AlertReceived(Alert::CertificateRequired | Alert::HandshakeFailure) => (
             "the server requires a client certificate".to_owned(),
-            "--cert FILE and --cert-key FILE name it and its key",
+            "pass one with --cert FILE and --cert-key FILE",
         ),
-        Error::AlertReceived(_) => {
-            (format!("it refuses us ({error})"), "see --cert and --cert-key, and the server's log")
-        }
+        Error::AlertReceived(_) => (
+            format!("the server rejected the TLS connection ({error})"),
+            "see --cert and --cert-key, and the server's log",
+        ),
         Error::InvalidMessage(_) => {
             return Fault::silent("the server does not speak TLS")
                 .with_hint("write redis:// instead of rediss://");
@@ -177,7 +178,7 @@ fn fault_of_handshake(error: &Error) -> Fault {
     Fault::new(FaultKind::Untrusted, escape(text.as_bytes())).with_hint(hint)
 }
 
-/// Whether a certificate names its owner as its signer too.
+/// Whether the certificate's subject is also its issuer.
 fn is_signed_by_itself(certificate: &CertificateDer<'_>) -> bool {
     let mut store = RootCertStore::empty();
     let _ = store.add(certificate.clone().into_owned());
@@ -189,8 +190,8 @@ fn is_signed_by_itself(certificate: &CertificateDer<'_>) -> bool {
 
 /// Accepts a certificate that an authority has signed for the right name, and any certificate that the user has given.
 ///
-/// Many servers have a certificate that is signed by itself, or has no name. Other clients accept it if it is given as that
-/// of the authority; the usual rules do not.
+/// Many servers have a certificate that is self-signed or has no name. Other clients accept it when it is passed as the
+/// CA certificate, but rustls's verifier does not.
 #[derive(Debug)]
 struct Verifier {
     usual: Arc<WebPkiServerVerifier>,
@@ -209,7 +210,7 @@ impl ServerCertVerifier for Verifier {
         match self.usual.verify_server_cert(certificate, others, name, ocsp, now) {
             Err(error) if is_out_of_date(&error) => Err(error),
             Err(_) if self.given.contains(certificate) => Ok(ServerCertVerified::assertion()),
-            // No other code gives this error, so that it stands for a certificate that is signed by itself.
+            // Nothing else returns this error, so `fault_of_handshake` reads it as "self-signed".
             Err(_) if is_signed_by_itself(certificate) => {
                 Err(Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure))
             }

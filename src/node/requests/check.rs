@@ -10,7 +10,7 @@ use std::collections::HashMap;
 /// Asks a server for its version, its state and its settings.
 pub struct Info;
 
-/// What a server says of itself or of another: names and values.
+/// Names and values from a reply to `INFO` or `SENTINEL`.
 pub type Facts = HashMap<String, String>;
 
 impl Request for Info {
@@ -32,12 +32,11 @@ impl Request for Info {
     }
 }
 
-/// The commands that every run needs. (A run does without the others, for which the first release did not ask
-/// administrators.) SET comes before RPUSH, which fails on a string and so leaves no list.
+/// The commands that every run needs. The rest of `TO_HOLD` is optional, because the first version's ACL did not
+/// include it. `check` tries them in order: after SET, RPUSH fails on the string and so leaves no list behind.
 pub const NEEDED: &[&str] = TO_HOLD.split_at(11).0;
 
-/// Runs one of the scripts' commands on a trial lock, but outside of a script: Redis 7.0 does not name a command that it
-/// refuses inside of one.
+/// Runs `command` directly on a trial lock, because Redis 7.0 does not name a command that it denies inside a script.
 pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> Order<'a> {
     let pack = move |_: &KeyNames| {
         let mut cmd = redis::cmd(command);
@@ -56,7 +55,8 @@ pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> Order<'a> {
 
 /// Removes a trial lock with all of its side keys.
 pub fn erase(key: &Key) -> Order<'_> {
-    // In a script, like all that made the lock: with min-replicas-to-write, Redis 6.2.6 may refuse a DEL outside of one.
+    // Use a script, like the writes that created the lock: with min-replicas-to-write, Redis 6.2.6 may refuse a plain
+    // DEL.
     let script = "return redis.call('DEL', unpack(KEYS))";
     Order { key, pack: Box::new(move |names| eval(script, key, &SideKey::ALL, names)) }
 }

@@ -13,18 +13,16 @@ use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// Takes the lock if it is free, or joins a run that this one was started by.
+/// Takes the lock if it is free, or joins an outer run that holds it.
 pub struct Acquire<'a> {
     pub key: &'a Key,
     /// New for each attempt.
     pub token: Token,
-    /// What is to stand there; `None`: only join, and leave a free lock free.
+    /// The value to store. With `None` the request only joins, and never takes a free lock.
     pub value: Option<LockValue>,
-    /// How long Redis is to keep it.
     pub ttl: Duration,
-    /// The runs that this one is inside of.
     pub outer_runs: &'a OuterRuns,
-    /// With `--once-per`: the period, and for how long this run has been asked for.
+    /// With `--once-per`: the period, and the time since this process started.
     pub once_per: Option<(Period, Duration)>,
     /// With `--newest`: the run's number.
     pub newest: Option<u64>,
@@ -102,42 +100,38 @@ impl Request for Acquire<'_> {
     }
 }
 
-/// What an attempt to take the lock came to.
 #[derive(Debug)]
 pub enum Grant {
     /// It was free and is ours.
     Taken {
-        /// Unless that was turned off.
+        /// `None` if fencing tokens are turned off.
         fencing: Option<u64>,
-        /// With `--once-per`: what this run leaves on this node if it is completed.
+        /// With `--once-per`: the tick and schedule to store on this node when the run completes.
         tick: Option<(Tick, Schedule)>,
     },
-    /// The run with this token has it, and shares it with us.
+    /// The outer run with this token shares the lock with us.
     Joined(Token),
     Busy(Busy),
-    /// It is free, and was to stay so.
+    /// The lock is free, but the request was only to join.
     Free,
-    /// The run of this tick has been completed. Also holds when this one was asked for, by the node's clock.
+    /// This tick has already been completed. Includes the request time of our run, by the node's clock.
     Done(Box<TickRecord>, u64),
     /// This newer run has been started.
     Outdated(Box<Newest>),
 }
 
 impl Grant {
-    /// Whether the lock is ours now.
     pub const fn is_ours(&self) -> bool {
         matches!(self, Self::Taken { .. } | Self::Joined(_))
     }
 }
 
-/// Lengthens the lease.
 pub struct Extend<'a> {
     pub key: &'a Key,
-    /// Ours at that lock.
     pub token: Token,
-    /// How long Redis is to keep it from now on, at least.
+    /// The new TTL. A longer remaining TTL is kept.
     pub ttl: Duration,
-    /// The runs that this one is inside of. Where one of them has restored the lock alone, we join it again.
+    /// If one of these runs has restored the lock without our token, we join it again.
     pub outer_runs: &'a OuterRuns,
 }
 
@@ -173,27 +167,23 @@ impl Request for Extend<'_> {
     }
 }
 
-/// Whose a lock is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ownership {
     /// Another run has it, or it is free.
     NotOurs,
-    /// Ours.
     Ours,
-    /// Ours and that of an outer run.
+    /// Shared with an outer run.
     Shared,
     /// Ours, and `redlock-run stop` has asked for the end of our job.
     ToStop,
 }
 
-/// For a lock that a majority of the nodes has granted: sets it on those that have forgotten it, and tells them
-/// the fencing token.
+/// After a majority has granted the lock, sets it on nodes that lack it and raises their fencing counters.
 pub struct Repair<'a> {
     pub key: &'a Key,
     pub value: &'a LockValue,
-    /// How long Redis is to keep it.
     pub ttl: Duration,
-    /// The largest that any of them has given.
+    /// The largest fencing token that any node issued.
     pub fencing: Option<u64>,
     /// With `--newest`: this run.
     pub newest: Option<&'a Newest>,
@@ -232,31 +222,28 @@ impl Request for Repair<'_> {
         Effect::Sets
     }
 
-    /// Else an older run could follow a failover.
+    /// If a failover lost the `--newest` number, an older run could start after this one.
     fn must_be_replicated(&self, settled: &Repaired) -> bool {
         self.newest.is_some() && *settled != Repaired::NotOurs
     }
 }
 
-/// What became of a lock on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repaired {
-    /// It was there.
+    /// The node already had our lock.
     Held,
-    /// It is there now.
+    /// The key was absent and has been set.
     Restored,
-    /// Another has it.
+    /// The key has another holder.
     NotOurs,
 }
 
-/// Gives the lock back. Answered with whether it was ours.
+/// Releases the lock. The reply says whether it was ours.
 pub struct Release<'a> {
     pub key: &'a Key,
-    /// Ours at that lock.
     pub token: Token,
-    /// It takes back an attempt that may or may not have succeeded, and wakes nobody.
+    /// True when undoing an attempt, which may or may not have set the key. No waiter is woken.
     pub undoes: bool,
-    /// What the run leaves.
     pub records: Option<&'a RunRecords>,
 }
 
@@ -274,7 +261,7 @@ impl Request for Release<'_> {
         if let Some(RunRecords { record, mark }) = self.records {
             cmd.arg(record.as_ref().map_or_else(|| "killed".to_owned(), json));
             let tick = mark.as_ref().and_then(|mark| {
-                // A node that has not said when gets the time of another.
+                // If this node returned no tick at acquisition, use another node's.
                 mark.ticks.get(place).and_then(Option::as_ref).or_else(|| mark.ticks.iter().flatten().next())
             });
             match (mark, tick) {
@@ -304,35 +291,35 @@ impl Request for Release<'_> {
         Effect::Frees
     }
 
-    /// Else the next master may still show it until the lease ends, or not know that this tick's run was completed.
+    /// Without replication, a new master could keep the lock until it expires, or lack the tick record.
     fn must_be_replicated(&self, released: &bool) -> bool {
         *released || self.records.is_some_and(|records| records.mark.is_some())
     }
 }
 
-/// What a run leaves in Redis besides a free lock.
+/// The records that a release stores.
 #[derive(Clone, Debug)]
 pub struct RunRecords {
-    /// How it ended; `None`: redlock-run was killed, and nobody else knows more of the run than what stands at the lock.
+    /// `None` if redlock-run was killed: the script then builds the record from the lock's value.
     pub record: Option<Record>,
-    /// That it was this tick's run.
+    /// Set if the run completed a tick of `--once-per`.
     pub mark: Option<FinishedTick>,
 }
 
 impl RunRecords {
-    /// The same run, once its release has shown that the lock was lost; `None`: that is recorded already.
+    /// The corrected records for a run whose release found the lock lost; `None` if there is nothing to correct.
     pub fn lost(self) -> Option<Self> {
         let record = self.record.filter(|record| record.end != RunEnd::Lost(true))?;
         Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), mark: None })
     }
 }
 
-/// The mark of a tick's run, for each node with when that node was asked for it.
+/// The data for the tick record on each node.
 #[derive(Clone, Debug)]
 pub struct FinishedTick {
-    /// As it is stored, but for the time.
+    /// The record to store, except that its tick and schedule come from `ticks`.
     pub mark: TickRecord,
-    /// By the nodes' own clocks; `None`: that node has not said.
+    /// One entry per node, by that node's clock; `None` if the node did not grant the lock.
     pub ticks: Vec<Option<(Tick, Schedule)>>,
     pub period: Period,
 }

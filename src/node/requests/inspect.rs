@@ -24,10 +24,10 @@ pub(super) fn is_a_lock(kind: &str, expires_in: Option<Duration>) -> bool {
     kind == "string" || kind == "hash" && expires_in.is_some()
 }
 
-/// Asks what stands at the key.
+/// Reads the lock's type, value and TTL.
 pub struct Inspect<'a> {
     pub key: &'a Key,
-    /// And what its runs have left at these of `K:last`, `K:runs` and `K:tick`.
+    /// Which of `K:last`, `K:runs` and `K:tick` to read as well.
     pub side_keys: &'a [SideKey],
 }
 
@@ -78,7 +78,7 @@ pub struct KeyState {
 }
 
 impl KeyState {
-    /// Nothing, and nothing is known.
+    /// An absent key without records.
     pub fn nothing() -> Self {
         let busy = Busy { value: Vec::new(), expires_in: None, wakes: false };
         Self { kind: "none".to_owned(), busy, last: None, runs: Vec::new(), tick: None }
@@ -95,16 +95,16 @@ impl KeyState {
     }
 }
 
-/// Finds locks: where one was taken, something beside it tells.
+/// Finds locks by scanning for their side keys, which outlive a run.
 pub struct Scan<'a> {
-    /// Where the last answer ended; 0 at first.
+    /// The cursor from the previous reply; 0 at first.
     pub cursor: u64,
-    /// What the locks' names are like, as Redis matches it.
+    /// A Redis glob pattern for lock names.
     pub pattern: &'a [u8],
 }
 
 impl Request for Scan<'_> {
-    /// Where to go on (0: this was the end), and the locks' names.
+    /// The next cursor (0 at the end), and the locks found.
     type Reply = (u64, Vec<Key>);
 
     fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
@@ -131,7 +131,7 @@ impl Request for Scan<'_> {
     }
 }
 
-/// Asks whether this user may use a side key, or without one the lock's own key: if not, Redis refuses the request.
+/// Tests access to a side key, or with `None` to the lock's key. The request fails if access is denied.
 pub(in crate::node) fn may_use(key: &Key, side_key: Option<SideKey>) -> Order<'_> {
     let pack = move |names: &KeyNames| {
         let name = side_key.map_or_else(|| key.as_bytes().to_vec(), |side_key| names.name(key, side_key));

@@ -6,10 +6,10 @@ use crate::lease::{Key, SideKey, Token};
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 
-/// Asks the run that holds the lock to end. Answered with whether it still holds it.
+/// Asks the holder to end its job. The reply says whether `token` still holds the lock.
 pub struct Stop<'a> {
     pub key: &'a Key,
-    /// The run's.
+    /// The holder's token.
     pub token: Token,
 }
 
@@ -31,10 +31,10 @@ impl Request for Stop<'_> {
     }
 }
 
-/// Takes the lock away from its holder. Answered with whether the same value still stood there.
+/// Deletes the lock if it still has `value`. The reply says whether it was deleted.
 pub struct Force<'a> {
     pub key: &'a Key,
-    /// What [`Inspect`](super::Inspect) has shown.
+    /// The value that [`Inspect`](super::Inspect) returned.
     pub value: &'a [u8],
 }
 

@@ -30,11 +30,10 @@ use crate::lease::Key;
 use redis::{Cmd, FromRedisValue, Value};
 use std::time::Duration;
 
-/// A request to a node.
 pub trait Request {
     type Reply;
 
-    /// The command for the node with the index `place`, where the side keys have these names.
+    /// Builds the command for the node at `index`.
     fn pack(&self, place: usize, names: &KeyNames) -> Cmd;
 
     /// Reads a reply that is not an error.
@@ -43,7 +42,7 @@ pub trait Request {
     /// The lock's key, and the commands that the user must be allowed to run on it.
     fn needs(&self) -> (&Key, &'static [&'static str]);
 
-    /// How long Redis may hold the answer back, as BLPOP does.
+    /// How long the command may block in Redis, as BLPOP does.
     fn extra(&self) -> Duration {
         Duration::ZERO
     }
@@ -58,7 +57,7 @@ pub trait Request {
     }
 }
 
-/// A request of which only matters whether Redis carries it out.
+/// A request whose reply is ignored unless it is an error.
 pub struct Order<'a> {
     key: &'a Key,
     pack: Box<dyn Fn(&KeyNames) -> Cmd + 'a>,

@@ -1,4 +1,4 @@
-//! Waiting for a release: it leaves a wake-up in a list, and Redis gives that to one of those who wait there.
+//! Waiting for a release. The release pushes a wake-up to a list, and Redis delivers it to one blocked waiter.
 
 use super::script::{KeyNames, PASS_ON, PUT_BACK, eval, letters};
 use super::{Order, Request, TO_HOLD, parse};
@@ -40,13 +40,12 @@ impl Request for AwaitRelease<'_> {
     }
 }
 
-/// How the wait for a release ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Woken {
     /// The slot with this index was released, and its wake-up came to us.
     At(usize),
     No,
-    /// The list of the slot with this index held this element of another application, which has to be put back.
+    /// We popped another application's element from this slot's list, and must put it back.
     Foreign(usize, Vec<u8>),
 }
 

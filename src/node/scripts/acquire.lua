@@ -1,13 +1,14 @@
--- Takes the lock if it is free, or joins an outer run that has it.
--- ARGV[3] TTL in ms; ARGV[4] the value to set, or nothing: only join. With --once-per: ARGV[5] how long ago the run was asked
--- for, in ms; ARGV[6] the period; ARGV[7] by how much hosts may differ.
--- With --newest: ARGV[5] the run's number.
--- Replies {1, fencing token or '', when the run was asked for or '', the mark of the tick before or ''}: taken;
--- {2, the token that was joined};
--- {0, PTTL, first KiB of the value with its first token alone, type of the key, 1 if a release can wake us};
--- {3, 0, 1 or 2}: something else stands at the key of the fencing counter, of the tick's mark, or of the newest number;
--- {4}: free, and nothing was to be set; {5, mark, when the run was asked for}: this tick's run has been completed;
--- {6, what settle has stored of it}: a newer run has been started.
+-- Takes the lock if it is free, or joins an outer run that holds it.
+-- ARGV[3] TTL in ms; ARGV[4] the value to set, or '' to join only. With --newest: ARGV[5] the run's number. With
+-- --once-per, in ms: ARGV[5] the age of the run; ARGV[6] the period; ARGV[7] how far apart hosts may start.
+-- Replies:
+-- {0, PTTL, shown(), type of the key, 1 if a release can wake us}: busy
+-- {1, fencing token or '', request time of the run or '', previous tick record or ''}: taken
+-- {2, token of the outer run}: joined
+-- {3, n}: another application's data is stored at K:fence (n = 0), K:tick (1) or K:newest (2)
+-- {4}: free, but the request was only to join
+-- {5, tick record, request time of the run}: this tick has already been completed
+-- {6, value of K:newest}: a newer run has started
 local outer = join()
 if outer then return lengthen(ARGV[3]) or {2, outer} end
 local asked, mark = '', ''
@@ -26,11 +27,11 @@ elseif ARGV[5] then
   local last = tonumber(mark:match('^{"tick":(%d+),'))
   if mark ~= '' and not last then return {3, 1} end
   if last and last > now + ARGV[7] then
-    -- The server's clock was ahead. With this mark the next tick would be left out, and no later one could be stored.
+    -- The record was written while the clock was ahead. It would suppress the next tick and block newer records.
     redis.call('DEL', at.t)
     mark = ''
   elseif last then
-    -- The first releases leave no phase. The period may be shorter now than it was.
+    -- Early versions store no phase. The period may have been shortened since the record was written.
     local early = math.max(ARGV[7], ARGV[6] / 4)
     local phase = tonumber(mark:match('^{"tick":%d+,"phase":(%d+),')) or last + ARGV[6] - early
     if asked < math.min(phase, last + ARGV[6]) then
@@ -46,8 +47,8 @@ if kind ~= 'none' then
   return refused() or {0, redis.call('PTTL', K), shown(), kind, wakes() and 1 or 0}
 end
 if ARGV[4] == '' then return refused() or {4} end
--- Scripts do not roll back, so nothing that can fail may follow the SET. On the absent key these prove the rights that extend
--- and release will need.
+-- Scripts do not roll back, so nothing that can fail may follow the SET. These calls do nothing to the absent key, but
+-- check the permissions that extend and release will need.
 redis.call('ZREM', K, token)
 redis.call('GETRANGE', K, 0, 0)
 redis.call('PTTL', K)

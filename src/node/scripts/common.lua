@@ -1,14 +1,15 @@
--- Stands before every script. KEYS[1] the lock, KEYS[2..] the keys beside it; ARGV[1] this run's token, behind it those of its
--- outer runs; ARGV[2] one letter for each key beside the lock: w wake, f fence, l last, t tick, n newest, r runs.
--- Redis 6.2 can be set to copy scripts to replicas as text; it then refuses a write behind a look at the clock, unless a
--- script asks to have its effects copied instead.
+-- Prepended to the other scripts. KEYS[1] the lock; KEYS[2..] its side keys; ARGV[1] this run's token, then those of
+-- its outer runs; ARGV[2] one letter per side key: w wake, f fence, l last, t tick, n newest, r runs.
+-- Redis 6.2 can be configured to replicate scripts verbatim. It then rejects writes after TIME, unless the script
+-- switches to effects replication.
 if redis.replicate_commands then redis.replicate_commands() end
 local K = KEYS[1]
 local token, around = ARGV[1]:match('(%S+)(.*)')
 local at = {}
 for i = 1, #ARGV[2] do at[ARGV[2]:sub(i, i)] = KEYS[i + 1] end
 
--- Stores a text that begins with `head` and a number, unless a larger number or something of another application stands there.
+-- Stores `text`, from which the pattern `head` captures a number, unless the key holds a larger number or another
+-- application's data.
 local function store(name, head, text, life)
   local kind = redis.call('TYPE', name).ok
   local old = kind == 'string' and redis.call('GETRANGE', name, 0, 63) or ''
@@ -17,29 +18,28 @@ local function store(name, head, text, life)
   redis.call('SET', name, text, 'PX', life)
 end
 
--- What stands at the lock: {"token":"T1 T2",…}, the runs that hold it. Tokens are looked for in this member only, as a note may
--- quote one.
+-- The lock's value is {"token":"T1 T2",…}, with one token per holder. Search only this field: a note may quote a token.
 local kind = redis.call('TYPE', K).ok
 local seen = kind == 'string' and redis.call('GETRANGE', K, 0, 65535) or ''
 local tokens, facts = seen:match('^{"token":"([^"]*)(".*)$')
 tokens = ' ' .. (tokens or '') .. ' '
 local function find(one) return tokens:find(' ' .. one .. ' ', 1, true) end
 
--- What others are shown: the first token alone, so that the facts about the holder fit in.
+-- The value as returned to clients: its first KiB, with only the first token so that the holder's details fit.
 local function shown()
   return (facts and '{"token":"' .. (tokens:match('%S+') or '') .. facts or seen):sub(1, 1025)
 end
 
--- A write that cannot change anything. A master in good order carries it out; a demoted one gives the error that this returns.
--- Else it would answer "busy" or "not yours" as if it knew. And Redis lets a script finish that has written: behind a write
--- which needs no memory, none is refused for want of it. K:wake is absent nearly always; at a lock that is held, Redis would count
--- an error each time.
+-- Tries a no-op write and returns its error, if any. This keeps a demoted master from replying "busy" or "not yours"
+-- from stale data. It also protects later writes from OOM errors: this one needs no memory, and Redis lets a script
+-- finish once it has written. Prefers K:wake, which is nearly always absent, because ZREM on a held lock would add to
+-- Redis's error count.
 local function refused()
   local proof = redis.pcall('ZREM', at.w or K, token)
   return type(proof) == 'table' and proof.err and not proof.err:find('WRONGTYPE', 1, true) and proof
 end
 
--- Where an outer run holds the lock, adds our token to its own. Gives that run's token.
+-- If an outer run holds the lock, adds our token to the value and returns that run's token.
 local function join()
   for one in around:gmatch('%S+') do
     if find(one) and (find(token) or #seen < 60000) then
@@ -52,15 +52,14 @@ local function join()
   end
 end
 
--- Never shortens. Gives an error instead where no master answers.
+-- Raises the TTL, never lowers it. Fails or returns an error if the server is not a writable master.
 local function lengthen(ttl)
   if redis.call('PTTL', K) >= tonumber(ttl) then return refused() end
   redis.call('PEXPIRE', K, ttl)
 end
 
--- What stands at K:wake: 0 nothing, 1 a wake-up of ours, nil something else, which is never touched.
--- A wake-up has a second to live at most. That alone has to do where LRANGE is refused: the first release did not ask
--- administrators for it.
+-- Returns 0 if K:wake is absent, 1 if it holds our wake-up, nil for other data, which must not be touched. If LRANGE is
+-- denied (the first version's ACL lacks it), a wake-up is recognised only by its TTL of at most a second.
 local function wakes()
   local kind = at.w and redis.call('TYPE', at.w).ok
   if kind == 'none' then return 0 end
@@ -70,14 +69,14 @@ local function wakes()
   return (list.err or #list == 1 and list[1] == '1') and 1 or nil
 end
 
--- Leaves one wake-up for a waiter. Only a hint.
+-- Pushes one wake-up. The woken waiter must still acquire the lock.
 local function wake()
   local there = wakes()
   if there == 0 then redis.call('RPUSH', at.w, '1') end
   if there then redis.call('PEXPIRE', at.w, 1000) end
 end
 
--- The last fencing token of this node; nil where something else stands at the counter's key.
+-- Returns this node's last fencing token, or nil if K:fence holds other data.
 local function counted()
   local last = redis.pcall('GETRANGE', at.f, 0, 31)
   return type(last) == 'string' and not last:find('%D') and (tonumber(last) or 0) or nil

@@ -1,6 +1,5 @@
--- Who holds the lock, and what its runs have left, for `status`. Only reads: works on a replica and for a user without
--- writes. Replies {type, PTTL, first KiB of the value with its first token alone, and what stands at K:last, K:runs and K:tick
--- or ''}.
+-- Reads the lock and its records. Never writes, so it works on a replica and for a read-only user.
+-- Replies {type, PTTL, shown(), K:last, K:runs, K:tick}, with '' for a missing record.
 local function text(name)
   local found = name and redis.pcall('GETRANGE', name, 0, 4095)
   return type(found) == 'string' and found or ''

@@ -1,26 +1,26 @@
--- Takes our token out of the lock. The last run to leave frees the lock and wakes one waiter.
--- ARGV[3] the run's record, or 'killed': then it is made from what stands at the lock; ARGV[4] its tick's mark or nothing;
--- ARGV[5] how long that is kept, in ms. These are stored whoever has the lock by now: that the run has ended is a fact.
--- Replies 1 released, 0 absent or another's.
+-- Removes our token from the lock. Removing the last token frees the lock and wakes one waiter.
+-- ARGV[3] the run's record, or 'killed' to build it from the lock's value; ARGV[4] the tick record or ''; ARGV[5] its
+-- TTL in ms. Records are stored even if the lock was lost, because the run did take place.
+-- Replies 1 released, 0 absent or held by another run.
 
--- The records at K:last or K:runs: '' where there is nothing, nil where something of another application stands.
+-- Returns the records at K:last or K:runs: '' if the key is absent, nil if it holds another application's data.
 local function records(name)
   local kind = name and redis.call('TYPE', name).ok
   local text = kind == 'string' and redis.call('GETRANGE', name, 0, 4095) or ''
   return (kind == 'none' or text:find('^{"fencing":')) and text or nil
 end
 
--- Stores how a run ended at K:last, and with the runs before it at K:runs, one a line, the newest first; what is too long is
--- cut off. Where it failed, its record also says when the last success was.
+-- Stores the record at K:last and prepends it to K:runs (one record per line, truncated to 4 KiB). Adds the time of the
+-- last success to the record of a failed run.
 local function remember(record)
   local last, runs = records(at.l), records(at.r)
   local before = runs or ''
-  -- The first releases with records write K:last alone.
+  -- Older versions write only K:last, so K:runs may lack that record.
   if last and not before:find(last, 1, true) then before = last .. '\n' .. before end
   local head, fencing = record:match('^({"fencing":(%d+),"ended":%d+,)')
   local own = before:find(head, 1, true)
   if own then
-    -- This release is repeated, or the one before it has found out that the lock was lost.
+    -- Replace this run's record: the request is a retry, or a correction after the lock was found lost.
     before = before:sub(1, own - 1) .. before:sub((before:find('\n', own, true) or #before) + 1)
   end
   if not record:find('"status":0,', 1, true) then

@@ -1,8 +1,8 @@
--- For a lock that a majority of nodes has granted us: sets it where it is absent (a node that has forgotten it, or was away),
--- and lets the fencing counter catch up with the other nodes'.
--- ARGV[3] TTL in ms; ARGV[4] the value to set; ARGV[5] the fencing token; ARGV[6] with --newest: {"newest":N,"holder":…}, stored
--- now and not with the lock, so that a run which never starts keeps no older one away.
--- Replies 1 held before, 2 set, 0 another's.
+-- After a majority has granted the lock, sets it on a node that lost it or was down, and raises the fencing counter.
+-- ARGV[3] TTL in ms; ARGV[4] the value to set; ARGV[5] the fencing token; ARGV[6] with --newest:
+-- {"newest":N,"holder":…}. That is stored here, not in acquire.lua, so that a run which never starts does not block
+-- older runs.
+-- Replies 1 already ours, 2 set, 0 held by another run.
 local ours = find(token)
 local error = ours and lengthen(ARGV[3]) or not ours and refused()
 if error then return error end

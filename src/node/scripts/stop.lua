@@ -1,5 +1,5 @@
--- Asks a run to end: marks the lock, which its holder reads with the next renewal.
--- ARGV[1] the holder's token. Replies 1 marked, 0 the lock has changed hands.
+-- Asks a run to end by adding a flag to the lock's value. The holder reads it with the next renewal.
+-- ARGV[1] the holder's token. Replies 1 flag set, 0 that token no longer holds the lock.
 local error = refused()
 if error then return error end
 if not find(token) then return 0 end
