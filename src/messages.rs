@@ -142,7 +142,7 @@ pub fn no_redis_named() {
 /// is only told where `all` is wanted.
 #[must_use]
 pub fn tick_is_done(mark: &TickRecord, asked: u64, period: Period, all: bool) -> Option<String> {
-    let ago = Duration::from_millis(asked.saturating_sub(mark.tick.asked));
+    let ago = Duration::from_millis(asked.saturating_sub(mark.tick.requested_at));
     let program = quote(mark.holder.program.as_bytes());
     let holder = escape(mark.holder.holder.as_bytes());
     // Two hosts may be a quarter of the period apart. A longer time is worth a look at the clocks.

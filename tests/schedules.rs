@@ -157,16 +157,16 @@ fn millis(length: Duration) -> u64 {
 fn today(period: Period, last: Option<Tick>, asked: u64) -> Option<Tick> {
     let [length, apart] = [period.length(), period.apart()].map(millis);
     let next = |last: Tick| {
-        let next = last.phase.unwrap_or(last.asked + length - apart.max(length / 4));
-        next.min(last.asked + length)
+        let next = last.phase.unwrap_or(last.requested_at + length - apart.max(length / 4));
+        next.min(last.requested_at + length)
     };
     last.is_none_or(|last| asked >= next(last)).then(|| period.tick(asked, last.as_ref()))
 }
 
 /// What the first releases decide: a run takes three quarters of a period.
 fn once(period: Period, last: Option<Tick>, asked: u64) -> Option<Tick> {
-    let is_done = last.is_some_and(|last| asked < last.asked + millis(period.length()) * 3 / 4);
-    (!is_done).then_some(Tick { asked, ..Tick::default() })
+    let is_done = last.is_some_and(|last| asked < last.requested_at + millis(period.length()) * 3 / 4);
+    (!is_done).then_some(Tick { requested_at: asked, ..Tick::default() })
 }
 
 /// Two outages at the same time of two days look like a schedule. The first releases are wrong in one of 20 ticks.
@@ -204,7 +204,7 @@ fn the_script_decides_as_the_model_does() {
         let now = millis(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970"));
         let moved = |time: u64| time + now - asked;
         let mark = last.map(|last| TickRecord {
-            tick: Tick { asked: moved(last.asked), phase: last.phase.map(moved), ..last },
+            tick: Tick { requested_at: moved(last.requested_at), phase: last.phase.map(moved), ..last },
             command: 1,
             holder: holder.clone(),
             schedule: Schedule::default(),
@@ -238,7 +238,11 @@ fn the_script_decides_as_the_model_does() {
             nodes.ask_one(0, release, BootTime::NEVER, &mut Never).expect("no interrupt").expect("an answer")
         );
         // Some milliseconds have passed.
-        Some(Tick { asked, phase: tick.phase.map(|phase| phase + asked - tick.asked), ..tick })
+        Some(Tick {
+            requested_at: asked,
+            phase: tick.phase.map(|phase| phase + asked - tick.requested_at),
+            ..tick
+        })
     };
     for line in STEADY.iter().chain(&UNSTEADY) {
         let mut asks = 0;
@@ -267,7 +271,11 @@ pub(crate) fn pass(server: &Server, minutes: i64) {
     let mark = server.redis.get("job:tick").expect("a mark");
     let mut mark: TickRecord = serde_json::from_str(&mark).expect("JSON");
     let earlier = |time: u64| time.checked_add_signed(-60_000 * minutes).expect("a time");
-    mark.tick = Tick { asked: earlier(mark.tick.asked), phase: mark.tick.phase.map(earlier), ..mark.tick };
+    mark.tick = Tick {
+        requested_at: earlier(mark.tick.requested_at),
+        phase: mark.tick.phase.map(earlier),
+        ..mark.tick
+    };
     server.redis.tell(&["SET", "job:tick", &serde_json::to_string(&mark).expect("JSON")]);
 }
 

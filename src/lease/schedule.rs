@@ -13,7 +13,7 @@ use std::time::Duration;
 const MOST_PAUSES: usize = 14;
 
 /// How many bytes of a tick record the scripts read.
-const LONGEST_MARK: usize = 1100;
+const LONGEST_RECORD: usize = 1100;
 
 const DAY: u64 = 24 * 3600;
 
@@ -35,7 +35,7 @@ impl TickRecord {
     pub fn text(mut self) -> String {
         loop {
             let text = serde_json::to_string(&self).unwrap_or_default();
-            if text.len() <= LONGEST_MARK || self.schedule.pauses.pop().is_none() {
+            if text.len() <= LONGEST_RECORD || self.schedule.pauses.pop().is_none() {
                 return text;
             }
         }
@@ -56,12 +56,12 @@ pub struct Schedule {
 
 impl Schedule {
     /// The schedule to store for a run requested at `requested_at`. `before` is the previous tick record.
-    pub fn after(before: Option<&TickRecord>, period: Period, asked: u64) -> Self {
+    pub fn after(before: Option<&TickRecord>, period: Period, requested_at: u64) -> Self {
         let mut pauses = Vec::new();
         if let Some(before) = before {
-            let gap = Duration::from_millis(asked.saturating_sub(before.tick.asked));
+            let gap = Duration::from_millis(requested_at.saturating_sub(before.tick.requested_at));
             if gap > period.length() + period.apart() {
-                pauses.push((before.tick.asked / 1000, gap.as_secs()));
+                pauses.push((before.tick.requested_at / 1000, gap.as_secs()));
             }
             pauses.extend(&before.schedule.pauses);
             pauses.truncate(MOST_PAUSES);
@@ -76,11 +76,11 @@ impl Schedule {
 
     /// When the next tick is due after the one requested at `requested_at`, in milliseconds since 1970. `began` is the
     /// start of the lock's latest run, which may be a manual run that wrote no tick record.
-    pub fn due(&self, period: Period, asked: u64, began: u64) -> u64 {
+    pub fn due(&self, period: Period, requested_at: u64, began: u64) -> u64 {
         let [length, apart] = [period.length(), period.apart()].map(millis);
         let pause = |days: u64| {
             let before = |from: u64| from.saturating_add(days * DAY).saturating_mul(1000);
-            self.pauses.iter().find(|(from, _)| asked.abs_diff(before(*from)) <= apart + 1000)
+            self.pauses.iter().find(|(from, _)| requested_at.abs_diff(before(*from)) <= apart + 1000)
         };
         // For periods over a week, use the longest known gap, because months differ in length.
         let longest = || {
@@ -89,7 +89,7 @@ impl Schedule {
         };
         let pause = pause(7).or_else(|| pause(1)).or_else(longest);
         let gap = pause.map_or(length, |(_, seconds)| seconds.saturating_mul(1000).max(length));
-        let due = asked.saturating_add(gap);
+        let due = requested_at.saturating_add(gap);
         match began.saturating_add(apart).checked_sub(due) {
             Some(later) => due.saturating_add((later / length + 1).saturating_mul(length)),
             None => due,
@@ -99,7 +99,7 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY, LONGEST_MARK, Schedule, TickRecord, millis};
+    use super::{DAY, LONGEST_RECORD, Schedule, TickRecord, millis};
     use crate::lease::{Holder, Period, Tick};
     use std::time::Duration;
 
@@ -113,15 +113,15 @@ mod tests {
         // Day 4 after 1970 was a Monday.
         for day in (0..42).filter(|day| runs(*day)) {
             for time in times {
-                let asked = ((4 + day) * DAY + time) * 1000;
+                let requested_at = ((4 + day) * DAY + time) * 1000;
                 if let Some(last) = &last {
-                    let due = last.schedule.due(period, last.tick.asked, last.tick.asked);
-                    if asked > due + millis(period.apart()) {
+                    let due = last.schedule.due(period, last.tick.requested_at, last.tick.requested_at);
+                    if requested_at > due + millis(period.apart()) {
                         alarms.push(day);
                     }
                 }
-                let schedule = Schedule::after(last.as_ref(), period, asked);
-                let tick = Tick { asked, ..Tick::default() };
+                let schedule = Schedule::after(last.as_ref(), period, requested_at);
+                let tick = Tick { requested_at, ..Tick::default() };
                 let holder = Holder::new("root", "web1", 7, "report", None);
                 last = Some(TickRecord { tick, command: 1, holder, schedule });
             }
@@ -148,8 +148,10 @@ mod tests {
     fn a_run_by_hand_makes_up_for_a_missed_tick_and_not_for_the_next_one() {
         let period = Period::new(Duration::from_secs(DAY));
         // At three o'clock of some day.
-        let asked = (100 * DAY + 3 * HOUR) * 1000;
-        let due = |began: u64| Schedule::default().due(period, asked, asked + began * HOUR * 1000) - asked;
+        let requested_at = (100 * DAY + 3 * HOUR) * 1000;
+        let due = |began: u64| {
+            Schedule::default().due(period, requested_at, requested_at + began * HOUR * 1000) - requested_at
+        };
         for (began, days) in [(0, 1), (20, 1), (23, 2), (31, 2), (46, 2), (47, 3)] {
             assert_eq!(due(began), days * DAY * 1000, "{began}");
         }
@@ -159,10 +161,10 @@ mod tests {
     fn the_longest_tick_record_can_be_read_by_scripts() {
         let wide = "𝄞".repeat(100);
         let holder = Holder::new(&wide, &wide, u32::MAX, &wide, None);
-        let tick = Tick { asked: 1 << 41, phase: Some(1 << 41), steady: 4 };
+        let tick = Tick { requested_at: 1 << 41, phase: Some(1 << 41), steady: 4 };
         let schedule = Schedule { period: Some(1 << 41), pauses: vec![(1 << 31, DAY); 14] };
         let text = TickRecord { tick, command: (1 << 53) - 1, holder, schedule }.text();
-        assert!(text.len() <= LONGEST_MARK && text.len() > LONGEST_MARK - 30, "{}", text.len());
+        assert!(text.len() <= LONGEST_RECORD && text.len() > LONGEST_RECORD - 30, "{}", text.len());
         assert!(serde_json::from_str::<TickRecord>(&text).is_ok());
     }
 }

@@ -50,29 +50,31 @@ impl Period {
     /// | with no previous tick, perhaps started by hand | soon: only runs that come within [`Self::apart`] are skipped |
     /// | whole periods after the last run, or when the schedule says | one period after this run |
     /// | at another time | when the schedule says; if that is not known, three quarters of a period after this run |
-    pub fn tick(self, asked: u64, before: Option<&Tick>) -> Tick {
+    pub fn tick(self, requested_at: u64, before: Option<&Tick>) -> Tick {
         let [period, apart, day] = [self.0, self.apart(), DAY].map(millis);
-        let Some(before) = before else { return Tick { asked, phase: Some(asked + apart), steady: 0 } };
+        let Some(before) = before else {
+            return Tick { requested_at, phase: Some(requested_at + apart), steady: 0 };
+        };
         // Below a day, require repeated fits: one gap of "0 8,12,18 * * *" can fit by chance, but not two in a row. A
         // daily line always runs at the same time, so one fit is enough.
         let is_known = before.steady >= if period < day { 3 } else { 1 };
         // Ignore a phase that was stored with a longer period.
-        let schedule = before.phase.filter(|phase| is_known && *phase <= before.asked + period);
+        let schedule = before.phase.filter(|phase| is_known && *phase <= before.requested_at + period);
         let fits = |tick: u64| {
             let distance = period.min(day);
-            let off = since(tick, asked, distance);
+            let off = since(tick, requested_at, distance);
             off.min(distance - off) <= distance / FITS
         };
-        if fits(before.asked) || schedule.is_some_and(|phase| fits(phase + apart)) {
+        if fits(before.requested_at) || schedule.is_some_and(|phase| fits(phase + apart)) {
             let steady = before.steady.clamp(1, 3) + 1;
-            return Tick { asked, phase: Some(asked + period - apart), steady };
+            return Tick { requested_at, phase: Some(requested_at + period - apart), steady };
         }
-        let next = schedule.map_or(asked + period - apart.max(period / 4), |phase| {
-            asked + period - since(phase, asked, period)
+        let next = schedule.map_or(requested_at + period - apart.max(period / 4), |phase| {
+            requested_at + period - since(phase, requested_at, period)
         });
         Tick {
-            asked,
-            phase: Some(next.max(asked + apart)),
+            requested_at,
+            phase: Some(next.max(requested_at + apart)),
             steady: before.steady - u8::from(before.steady > 1),
         }
     }
@@ -84,8 +86,8 @@ impl Period {
 }
 
 /// (`requested_at` − `tick`) modulo `period`, never negative.
-fn since(tick: u64, asked: u64, period: u64) -> u64 {
-    (asked.cast_signed() - tick.cast_signed()).rem_euclid(period.cast_signed()).cast_unsigned()
+fn since(tick: u64, requested_at: u64, period: u64) -> u64 {
+    (requested_at.cast_signed() - tick.cast_signed()).rem_euclid(period.cast_signed()).cast_unsigned()
 }
 
 pub(super) fn millis(length: Duration) -> u64 {
@@ -97,7 +99,7 @@ pub(super) fn millis(length: Duration) -> u64 {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Tick {
     #[serde(rename = "tick")]
-    pub asked: u64,
+    pub requested_at: u64,
     /// When the next tick begins. Early versions neither write nor read this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<u64>,
@@ -134,9 +136,9 @@ mod tests {
     fn a_phase_more_than_a_period_ahead_is_ignored() {
         let day = Period::new(Duration::from_secs(86_400));
         for phase in [u64::MAX, 1_000_000_000_000 + 2 * 86_400_000] {
-            let before = Tick { asked: 1_000_000_000_000, phase: Some(phase), steady: 4 };
-            let asked = before.asked + 40 * 3_600_000;
-            assert_eq!(day.tick(asked, Some(&before)).phase, Some(asked + 18 * 3_600_000));
+            let before = Tick { requested_at: 1_000_000_000_000, phase: Some(phase), steady: 4 };
+            let requested_at = before.requested_at + 40 * 3_600_000;
+            assert_eq!(day.tick(requested_at, Some(&before)).phase, Some(requested_at + 18 * 3_600_000));
         }
     }
 

@@ -17,7 +17,7 @@ pub fn inspect(
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<KeyState, Fault>, Interrupted> {
-    let first = look_once(nodes, key, side_keys, limit, interrupt)?;
+    let first = inspect_once(nodes, key, side_keys, limit, interrupt)?;
     if !first.as_ref().is_err_and(|fault| fault.kind == FaultKind::Denied(Denied::Key)) {
         return Ok(first);
     }
@@ -27,7 +27,7 @@ pub fn inspect(
         if !wants_last {
             nodes.without(&[SideKey::Last]);
         }
-        let found = look_once(nodes, key, side_keys, limit, interrupt)?;
+        let found = inspect_once(nodes, key, side_keys, limit, interrupt)?;
         if found.is_ok() {
             return Ok(found);
         }
@@ -36,7 +36,7 @@ pub fn inspect(
     Ok(first)
 }
 
-fn look_once(
+fn inspect_once(
     nodes: &mut Nodes,
     key: &Key,
     side_keys: &[SideKey],
@@ -46,7 +46,7 @@ fn look_once(
     let (mut found, mut faults) = (Vec::new(), Vec::new());
     for answer in nodes.ask(Inspect { key, side_keys }, limit, interrupt)?.into_iter().flatten() {
         match answer {
-            Ok(said) => found.push(said.reply),
+            Ok(answer) => found.push(answer.reply),
             Err(fault) => faults.push(fault),
         }
     }
@@ -60,7 +60,10 @@ fn look_once(
     let last = found.iter().filter_map(|one| one.last.clone()).max_by_key(|last| last.fencing);
     let last = last.map(|last| Record { succeeded, ..last });
     let runs = found.iter().flat_map(|one| one.runs.iter().chain(&one.last).cloned()).collect();
-    let tick = found.iter().filter_map(|one| one.tick.clone()).max_by_key(|mark| mark.tick.asked);
+    let tick = found
+        .iter()
+        .filter_map(|one| one.tick.clone())
+        .max_by_key(|tick_record| tick_record.tick.requested_at);
     let same = |one: &&KeyState| found.iter().filter(|other| other.is_like(one)).count() >= majority;
     let shown = found.iter().find(same).cloned().unwrap_or_else(KeyState::nothing);
     Ok(Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown }))
@@ -76,8 +79,8 @@ pub fn list(
     if nodes.count() > 1 {
         nodes.unite(interrupt)?;
     }
-    for place in 0..nodes.count() {
-        match list_one(nodes, place, pattern, interrupt)? {
+    for index in 0..nodes.count() {
+        match list_one(nodes, index, pattern, interrupt)? {
             Ok(found) => locks.extend(found),
             Err(fault) => faults.push(fault),
         }
@@ -91,20 +94,20 @@ pub fn list(
 /// The locks of one node; of a cluster, those of all its masters.
 fn list_one(
     nodes: &mut Nodes,
-    place: usize,
+    index: usize,
     pattern: &[u8],
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<Vec<Key>, Fault>, Interrupted> {
-    let cluster = nodes.ask_one(place, Members, BootTime::NEVER, interrupt)?;
+    let cluster = nodes.ask_one(index, Members, BootTime::NEVER, interrupt)?;
     let masters = cluster.map(|cluster| cluster.masters()).unwrap_or_default();
     let mut locks = Vec::new();
     for master in 0..masters.len().max(1) {
         if let Some(Endpoint::Tcp(host, port)) = masters.get(master) {
-            nodes.go_to(place, host, *port);
+            nodes.go_to(index, host, *port);
         }
         let mut cursor = 0;
         loop {
-            match nodes.ask_one(place, Scan { cursor, pattern }, BootTime::NEVER, interrupt)? {
+            match nodes.ask_one(index, Scan { cursor, pattern }, BootTime::NEVER, interrupt)? {
                 Ok((next, found)) => {
                     locks.extend(found);
                     cursor = next;

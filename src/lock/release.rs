@@ -7,7 +7,7 @@ use crate::node::{Denied, Fault, FaultKind, Interrupt, Nodes, Release, RunRecord
 use std::time::Duration;
 
 /// Minimum time for retrying a release. It is short because the job is over and the caller is waiting.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_FOR: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Released {
@@ -47,7 +47,7 @@ pub fn release(
     until: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Released {
-    let limit = until.max(BootTime::now() + PATIENCE);
+    let limit = until.max(BootTime::now() + RETRY_FOR);
     let mut between = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
     let mut known = vec![Known::default(); nodes.count()];
     loop {
@@ -77,7 +77,7 @@ pub fn release(
         let mut faults = Vec::new();
         for (known, answer) in known.iter_mut().zip(round.answers) {
             match answer {
-                Some(Ok(said)) => known.ours = known.ours.or(Some(said.reply || known.maybe_done)),
+                Some(Ok(answer)) => known.ours = known.ours.or(Some(answer.reply || known.maybe_done)),
                 Some(Err(fault)) if fault.kind == FaultKind::NotALock => {
                     known.ours = known.ours.or(Some(false));
                 }

@@ -22,7 +22,7 @@ const START_AGAIN: Duration = Duration::from_millis(100);
 
 /// The TTL sent after a change notification. It is too short to extend the lease, so the request only checks ownership.
 /// A real extension would make two runs that share a lock notify each other endlessly.
-const LOOK: Duration = Duration::from_millis(1);
+const CHECK_ONLY_TTL: Duration = Duration::from_millis(1);
 
 /// An event that the renewer sends to the main thread.
 #[derive(Debug)]
@@ -68,21 +68,21 @@ pub struct Renewer {
     /// When to start the thread; `None` once it has started.
     start_by: Option<BootTime>,
     stop: Arc<EventFd>,
-    bell: Arc<EventFd>,
+    event_fd: Arc<EventFd>,
     sender: Sender<LeaseEvent>,
-    news: Receiver<LeaseEvent>,
+    events: Receiver<LeaseEvent>,
 }
 
 /// The renewer's eventfds. They are created before the lock is taken, so that creating the renewer cannot fail.
 pub struct RenewerFds {
     stop: EventFd,
-    news: EventFd,
+    events: EventFd,
 }
 
 impl RenewerFds {
     pub fn new() -> io::Result<Self> {
         let event = || EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
-        Ok(Self { stop: event()?, news: event()? })
+        Ok(Self { stop: event()?, events: event()? })
     }
 }
 
@@ -94,7 +94,7 @@ impl Renewer {
         goes_on: bool,
         renewer_fds: RenewerFds,
     ) -> Self {
-        let (sender, news) = channel();
+        let (sender, events) = channel();
         let (mut options, mut held) = (options.clone(), held.clone());
         if nodes.have_replicas() {
             options.timing = options.timing.with_replicas();
@@ -107,9 +107,9 @@ impl Renewer {
             held,
             goes_on,
             stop: Arc::new(renewer_fds.stop),
-            bell: Arc::new(renewer_fds.news),
+            event_fd: Arc::new(renewer_fds.events),
             sender,
-            news,
+            events,
         }
     }
 
@@ -120,7 +120,7 @@ impl Renewer {
 
     /// Starts the thread. If that fails for lack of resources, [`Self::start_by`] returns the time to retry.
     pub fn start(&mut self, publish: OnExtended) {
-        let keeping = RenewerThread {
+        let thread = RenewerThread {
             nodes: Arc::clone(&self.nodes),
             options: self.options.clone(),
             held: self.held.clone(),
@@ -128,20 +128,24 @@ impl Renewer {
             publish,
             forgotten: Vec::new(),
             stop: Stop(Arc::clone(&self.stop)),
-            teller: EventSender { sender: self.sender.clone(), bell: Arc::clone(&self.bell), keeps: false },
+            events: EventSender {
+                sender: self.sender.clone(),
+                event_fd: Arc::clone(&self.event_fd),
+                running: false,
+            },
         };
-        let started = spawn_quiet("renewer", move || keeping.run());
+        let started = spawn_quiet("renewer", move || thread.run());
         self.start_by = started.is_err().then(|| BootTime::now() + START_AGAIN);
     }
 
     /// Readable when there are events.
-    pub fn bell(&self) -> BorrowedFd<'_> {
-        self.bell.as_fd()
+    pub fn event_fd(&self) -> BorrowedFd<'_> {
+        self.event_fd.as_fd()
     }
 
-    pub fn news(&self) -> impl Iterator<Item = LeaseEvent> {
-        let _ = self.bell.read();
-        self.news.try_iter()
+    pub fn events(&self) -> impl Iterator<Item = LeaseEvent> {
+        let _ = self.event_fd.read();
+        self.events.try_iter()
     }
 
     /// Stops renewing and returns the nodes; `None` if the thread panicked while using them.
@@ -153,22 +157,22 @@ impl Renewer {
 
 struct EventSender {
     sender: Sender<LeaseEvent>,
-    bell: Arc<EventFd>,
+    event_fd: Arc<EventFd>,
     /// True while the thread works: if this is dropped then, the thread has panicked.
-    keeps: bool,
+    running: bool,
 }
 
 impl EventSender {
-    fn tell(&self, news: LeaseEvent) {
-        let _ = self.sender.send(news);
-        let _ = self.bell.write(1);
+    fn send(&self, event: LeaseEvent) {
+        let _ = self.sender.send(event);
+        let _ = self.event_fd.write(1);
     }
 }
 
 impl Drop for EventSender {
     fn drop(&mut self) {
-        if self.keeps {
-            self.tell(LeaseEvent::RenewerDied);
+        if self.running {
+            self.send(LeaseEvent::RenewerDied);
         }
     }
 }
@@ -195,7 +199,7 @@ struct RenewerThread {
     /// Indexes of the nodes that last replied "not yours". They count as no votes until the lock is restored on them.
     forgotten: Vec<usize>,
     stop: Stop,
-    teller: EventSender,
+    events: EventSender,
 }
 
 enum Extended {
@@ -209,28 +213,28 @@ enum Extended {
 
 impl RenewerThread {
     fn run(mut self) {
-        self.teller.keeps = true;
-        self.keep();
-        self.teller.keeps = false;
+        self.events.running = true;
+        self.renew();
+        self.events.running = false;
     }
 
     /// Extends until stopped, lost, or out of time.
-    fn keep(&mut self) {
+    fn renew(&mut self) {
         let timing = self.options.timing;
         let mut retry = Backoff::new(timing.first_retry(), timing.longest_retry());
         let mut failed = 0;
         let mut lapsed = false;
         // Renew at once, because the first renewal subscribes to change notifications.
         let mut next = BootTime::now();
-        let (mut told, mut listeners) = (false, Vec::new());
+        let (mut notified, mut listeners) = (false, Vec::new());
         // Rate-limits needless checks, caused by a proxy that disconnects after each reply or by a run that shares the
         // lock.
         let mut after_false_alarm = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
         let mut rest = BootTime::now();
         loop {
-            let until = if told { BootTime::now() } else { next };
+            let until = if notified { BootTime::now() } else { next };
             let Ok(woken) = pause_for(&listeners, until, &mut self.stop) else { return };
-            let may_be_lost = told || woken;
+            let may_be_lost = notified || woken;
             if may_be_lost && pause(rest.min(next), &mut self.stop).is_err() {
                 return;
             }
@@ -239,7 +243,7 @@ impl RenewerThread {
                 return;
             }
             if now >= lease.valid_until && !std::mem::replace(&mut lapsed, true) {
-                self.teller.tell(LeaseEvent::Lapsed);
+                self.events.send(LeaseEvent::Lapsed);
             }
             let nodes = Arc::clone(&self.nodes);
             // Exit if the mutex is poisoned or `stop` has taken the nodes.
@@ -248,9 +252,9 @@ impl RenewerThread {
             if listeners.is_empty() {
                 nodes.listen();
             }
-            let ttl = if may_be_lost { LOOK } else { self.options.timing.ttl() };
+            let ttl = if may_be_lost { CHECK_ONLY_TTL } else { self.options.timing.ttl() };
             let extended = self.extend(nodes, ttl, now + lease.longest_try(now));
-            (told, listeners) = nodes.listeners();
+            (notified, listeners) = nodes.listeners();
             match extended {
                 Err(Interrupted) => return,
                 Ok(Extended::Yes) => {
@@ -267,7 +271,7 @@ impl RenewerThread {
                 Ok(Extended::Lost) => return self.lose(nodes),
                 Ok(Extended::Unknown(fault)) => {
                     failed += 1;
-                    self.teller.tell(LeaseEvent::Failing(fault, failed));
+                    self.events.send(LeaseEvent::Failing(fault, failed));
                     // The first retry comes at once: most failures are a connection that was cut while idle.
                     next = BootTime::now();
                     if failed > 1 {
@@ -293,31 +297,31 @@ impl RenewerThread {
         let mut round = nodes.begin(request, limit);
         let now = |answers: &Answers<Ownership>| votes(answers, |_, answer| is_ours(answer)).outcome();
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |answers| now(answers).is_some())?;
-        if now(&round.answers) == Some(true) && ttl != LOOK {
+        if now(&round.answers) == Some(true) && ttl != CHECK_ONLY_TTL {
             let ours =
-                round.answers.iter().flatten().flatten().filter(|said| said.reply != Ownership::NotOurs);
+                round.answers.iter().flatten().flatten().filter(|answer| answer.reply != Ownership::NotOurs);
             self.held.lease =
-                self.options.timing.lease(ours.map(|said| said.sent_at).min().unwrap_or(BootTime::NEVER));
+                self.options.timing.lease(ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER));
             (self.publish)(self.held.lease);
-            self.teller.tell(LeaseEvent::Extended(self.held.lease));
+            self.events.send(LeaseEvent::Extended(self.held.lease));
             // The lease is extended. Wait for the other nodes to learn where the lock must be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
-        let standing = votes(&round.answers, |place, answer| {
-            is_ours(answer).or(self.forgotten.contains(&place).then_some(false))
+        let standing = votes(&round.answers, |index, answer| {
+            is_ours(answer).or(self.forgotten.contains(&index).then_some(false))
         });
-        for (place, answer) in round.answers.iter().enumerate() {
+        for (index, answer) in round.answers.iter().enumerate() {
             if let Some(ours) = answer.as_ref().and_then(is_ours) {
-                self.forgotten.retain(|forgotten| *forgotten != place);
-                self.forgotten.extend((!ours).then_some(place));
+                self.forgotten.retain(|forgotten| *forgotten != index);
+                self.forgotten.extend((!ours).then_some(index));
             }
         }
         match standing.outcome() {
             Some(true) => {
-                if round.answers.iter().flatten().flatten().any(|said| said.reply == Ownership::ToStop) {
-                    self.teller.tell(LeaseEvent::ToStop);
+                if round.answers.iter().flatten().flatten().any(|answer| answer.reply == Ownership::ToStop) {
+                    self.events.send(LeaseEvent::ToStop);
                 }
-                let shared = |said: &Answer<Ownership>| said.reply == Ownership::Shared;
+                let shared = |answer: &Answer<Ownership>| answer.reply == Ownership::Shared;
                 // A shared lock is restored by the outer run; our next renewal joins it again.
                 if !self.forgotten.is_empty() && !round.answers.iter().flatten().flatten().any(shared) {
                     self.restore(nodes)?;
@@ -342,16 +346,16 @@ impl RenewerThread {
             newest: None,
         };
         let mut round =
-            nodes.begin_with(request, self.held.lease.term_at, |place| self.forgotten.contains(&place));
+            nodes.begin_with(request, self.held.lease.term_at, |index| self.forgotten.contains(&index));
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
-        let restored = |place: &usize| matches!(&round.answers[*place], Some(Ok(said)) if said.reply != Repaired::NotOurs);
-        self.forgotten.retain(|place| !restored(place));
+        let restored = |index: &usize| matches!(&round.answers[*index], Some(Ok(answer)) if answer.reply != Repaired::NotOurs);
+        self.forgotten.retain(|index| !restored(index));
         Ok(())
     }
 
     /// Reports the loss at once, then looks up and reports the new holder.
     fn lose(&mut self, nodes: &mut Nodes) {
-        self.teller.tell(LeaseEvent::Lost);
+        self.events.send(LeaseEvent::Lost);
         let found = inspect(
             nodes,
             &self.options.slots[self.held.slot],
@@ -359,7 +363,7 @@ impl RenewerThread {
             self.held.lease.valid_until,
             &mut self.stop,
         );
-        self.teller.tell(LeaseEvent::NewOwner(match found {
+        self.events.send(LeaseEvent::NewOwner(match found {
             Ok(Ok(found)) if found.kind == "none" => NewOwner::Nobody,
             Ok(Ok(found)) => NewOwner::Holder(found.busy),
             Ok(Err(_)) | Err(Interrupted) => NewOwner::Unknown,
@@ -370,7 +374,7 @@ impl RenewerThread {
 /// Returns `None` (unknown) for a fault, except when the key now holds data that is not a lock.
 fn is_ours(answer: &Result<Answer<Ownership>, Fault>) -> Option<bool> {
     match answer {
-        Ok(said) => Some(said.reply != Ownership::NotOurs),
+        Ok(answer) => Some(answer.reply != Ownership::NotOurs),
         Err(fault) => (fault.kind == FaultKind::NotALock).then_some(false),
     }
 }

@@ -9,8 +9,8 @@ pub(super) fn votes<T>(
     vote: impl Fn(usize, &Result<Answer<T>, Fault>) -> Option<bool>,
 ) -> Votes {
     let mut votes = Votes { nodes: answers.len(), ..Votes::default() };
-    for (place, answer) in answers.iter().enumerate() {
-        match answer.as_ref().and_then(|answer| vote(place, answer)) {
+    for (index, answer) in answers.iter().enumerate() {
+        match answer.as_ref().and_then(|answer| vote(index, answer)) {
             Some(true) => votes.yes += 1,
             Some(false) => votes.no += 1,
             None => {}

@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime};
 const LAST_STEPS: Duration = Duration::from_secs(30);
 
 /// How long to retry moving one lock while Redis is unavailable.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// Takes all of `keys`, which must be sorted, or none. Returns the token that releases them, or the key that failed and
 /// why. Calls `report` with each holder that we wait for.
@@ -91,7 +91,7 @@ fn pass_on(
     interrupt: &mut dyn Interrupt,
 ) -> Result<(), NotAcquired> {
     let outer_runs = OuterRuns::default().and(own, None);
-    let until = BootTime::now() + PATIENCE;
+    let until = BootTime::now() + RETRY_FOR;
     let mut between = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     let joined = |answers: &Answers<Ownership>| {
         votes(answers, |_, answer| Some(answer.as_ref().ok()?.reply != Ownership::NotOurs)).outcome()

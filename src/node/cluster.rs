@@ -55,7 +55,7 @@ struct Member {
     endpoint: Endpoint,
     /// As in `myself,master` or `slave,fail`.
     flags: Vec<String>,
-    copies: String,
+    master_id: String,
     has_slots: bool,
 }
 
@@ -82,7 +82,7 @@ impl Cluster {
 
     /// The master with the fewest replicas, and how many it has.
     pub fn weakest(&self) -> Option<(&Endpoint, usize)> {
-        let replicas = |master: &Member| self.0.iter().filter(|one| one.copies == master.id).count();
+        let replicas = |master: &Member| self.0.iter().filter(|one| one.master_id == master.id).count();
         let masters = self.masters_with_slots().map(|master| (&master.endpoint, replicas(master)));
         masters.min_by_key(|(_, replicas)| *replicas)
     }
@@ -96,8 +96,8 @@ impl Cluster {
 
     /// The replicas of the server that was asked.
     pub(super) fn replicas(&self) -> Replicas {
-        let asked = self.0.iter().find(|one| one.is("myself")).map_or("", |one| &one.id);
-        let copies = || self.0.iter().filter(|one| one.copies == asked);
+        let myself = self.0.iter().find(|one| one.is("myself")).map_or("", |one| &one.id);
+        let copies = || self.0.iter().filter(|one| one.master_id == myself);
         let needed = copies().filter(|one| !NOT_PROMOTED.iter().any(|flag| one.is(flag))).count();
         Replicas { needed, needed_cut_off: needed, known: copies().count() }
     }
@@ -111,13 +111,13 @@ impl Member {
     /// As in `ID 10.0.0.7:6379@16379,host slave,fail MASTER-ID 0 1798136596578 1 connected 0-5460`.
     fn read(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split(' ').collect();
-        let [id, address, flags, copies, _, _, _, _, slots @ ..] = words.as_slice() else { return None };
+        let [id, address, flags, master_id, _, _, _, _, slots @ ..] = words.as_slice() else { return None };
         let (host, port) = address.split(['@', ',']).next()?.rsplit_once(':')?;
         Some(Self {
             id: (*id).to_owned(),
             endpoint: Endpoint::Tcp(host.to_owned(), port.parse().ok()?),
             flags: flags.split(',').map(ToOwned::to_owned).collect(),
-            copies: (*copies).to_owned(),
+            master_id: (*master_id).to_owned(),
             has_slots: !slots.is_empty(),
         })
     }

@@ -33,9 +33,9 @@ impl Node {
         Self { connection: self.connection.again(), names: self.names.clone() }
     }
 
-    pub(super) fn ask<R: Request>(&mut self, request: &R, place: usize, round: u32, limit: BootTime) {
+    pub(super) fn ask<R: Request>(&mut self, request: &R, index: usize, round: u32, limit: BootTime) {
         let outgoing = Outgoing {
-            bytes: request.pack(place, &self.names).get_packed_command(),
+            bytes: request.pack(index, &self.names).get_packed_command(),
             round,
             extra: request.extra(),
             limit,
@@ -48,8 +48,8 @@ impl Node {
     }
 
     /// If the reply is a redirection, follows it and returns true: the caller must resend the request.
-    pub(super) fn follows(&mut self, heard: &Result<RawAnswer, Fault>) -> bool {
-        let Ok(RawAnswer { reply: Value::ServerError(error), .. }) = heard else { return false };
+    pub(super) fn follows(&mut self, received: &Result<RawAnswer, Fault>) -> bool {
+        let Ok(RawAnswer { reply: Value::ServerError(error), .. }) = received else { return false };
         match Redirection::read(error) {
             Some(Redirection::To(host, port, asking)) => self.connection.go_to(&host, port, asking),
             Some(Redirection::Names) if !self.names.in_cluster => {}
@@ -64,9 +64,9 @@ impl Node {
     pub(super) fn read<R: Request>(
         &mut self,
         request: &R,
-        heard: Result<RawAnswer, Fault>,
+        received: Result<RawAnswer, Fault>,
     ) -> Result<Answer<R::Reply>, Fault> {
-        let fault = match heard {
+        let fault = match received {
             Ok(RawAnswer { reply: Value::ServerError(error), .. }) => {
                 let fault = error_reply::fault_of(&error);
                 if fault.kind == FaultKind::CannotServe {
@@ -83,7 +83,7 @@ impl Node {
                 match request.read(reply) {
                     Ok(reply) if !replicated && request.must_be_replicated(&reply) => Fault::unconfirmed(),
                     Ok(reply) => {
-                        self.connection.current.let_in = Some(sent_at);
+                        self.connection.current.last_success = Some(sent_at);
                         return Ok(Answer { reply, sent_at });
                     }
                     Err(fault) => fault,

@@ -22,7 +22,7 @@ use std::time::Duration;
 const LINGER: Duration = Duration::from_millis(50);
 
 /// Timeout of `CLUSTER NODES` in [`Nodes::unite`].
-const FOR_MEMBERS: Duration = Duration::from_millis(250);
+const MEMBERS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The nodes of a lock, each with a connection that is made when first needed.
 pub struct Nodes {
@@ -71,8 +71,8 @@ impl Nodes {
     }
 
     /// Returns a separate client for each IP address of the node at `index`. Its host name must already be resolved.
-    pub fn at_each_address(&self, place: usize) -> Vec<(IpAddr, Self)> {
-        let node = &self.nodes[place];
+    pub fn at_each_address(&self, index: usize) -> Vec<(IpAddr, Self)> {
+        let node = &self.nodes[index];
         let alone = |address: &SocketAddr| {
             let mut node = node.again();
             node.connection.location.only = Some(*address);
@@ -89,14 +89,14 @@ impl Nodes {
     /// Returns whether a change notification has arrived, and descriptors that become readable on the next one or on
     /// disconnect.
     pub fn listeners(&mut self) -> (bool, Vec<OwnedFd>) {
-        let mut told = false;
+        let mut notified = false;
         let listeners = self.nodes.iter_mut().filter_map(|node| {
-            let (was_told, fd) = node.connection.listener()?;
-            told |= was_told;
+            let (was_notified, fd) = node.connection.listener()?;
+            notified |= was_notified;
             fd.try_clone_to_owned().ok()
         });
         let fds = listeners.collect();
-        (told, fds)
+        (notified, fds)
     }
 
     /// Whether a node has shown that it belongs to a cluster.
@@ -109,22 +109,22 @@ impl Nodes {
         self.nodes.iter().any(|node| node.connection.location.replicas().known > 0)
     }
 
-    /// Sends the next requests for the node at `place` to this server of its cluster.
-    pub fn go_to(&mut self, place: usize, host: &str, port: u16) {
-        self.nodes[place].connection.go_to(host, port, false);
+    /// Sends the next requests for the node at `index` to this server of its cluster.
+    pub fn go_to(&mut self, index: usize, host: &str, port: u16) {
+        self.nodes[index].connection.go_to(host, port, false);
     }
 
     pub fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    pub fn address(&self, place: usize) -> &Address {
-        &self.nodes[place].connection.location.address
+    pub fn address(&self, index: usize) -> &Address {
+        &self.nodes[index].connection.location.address
     }
 
     /// All addresses, for messages.
     pub fn describe(&self) -> String {
-        let addresses: Vec<_> = (0..self.count()).map(|place| self.address(place).to_string()).collect();
+        let addresses: Vec<_> = (0..self.count()).map(|index| self.address(index).to_string()).collect();
         addresses.join(", ")
     }
 
@@ -158,8 +158,8 @@ impl Nodes {
     ) -> Round<R> {
         self.round = self.round.wrapping_add(1);
         let open: Vec<bool> = (0..self.nodes.len()).map(wanted).collect();
-        for (place, node) in self.nodes.iter_mut().enumerate().filter(|(place, _)| open[*place]) {
-            node.ask(&request, place, self.round, limit);
+        for (index, node) in self.nodes.iter_mut().enumerate().filter(|(index, _)| open[*index]) {
+            node.ask(&request, index, self.round, limit);
         }
         let (answers, hops) = (open.iter().map(|_| None).collect(), vec![HOPS; open.len()]);
         Round { request, number: self.round, limit, answers, open, hops }
@@ -176,20 +176,20 @@ impl Nodes {
     ) -> Result<(), Interrupted> {
         loop {
             let now = BootTime::now();
-            for (place, node) in self.nodes.iter_mut().enumerate() {
-                while let Some(heard) = node.connection.advance(now) {
+            for (index, node) in self.nodes.iter_mut().enumerate() {
+                while let Some(received) = node.connection.advance(now) {
                     // A late answer to an earlier round says nothing about this one.
-                    let late = matches!(&heard, Ok(answer) if answer.round != round.number);
-                    if late || !round.open[place] {
+                    let late = matches!(&received, Ok(answer) if answer.round != round.number);
+                    if late || !round.open[index] {
                         continue;
                     }
-                    if round.hops[place] > 0 && node.follows(&heard) {
-                        round.hops[place] -= 1;
-                        node.ask(&round.request, place, round.number, round.limit);
+                    if round.hops[index] > 0 && node.follows(&received) {
+                        round.hops[index] -= 1;
+                        node.ask(&round.request, index, round.number, round.limit);
                         continue;
                     }
-                    round.open[place] = false;
-                    round.answers[place] = Some(node.read(&round.request, heard));
+                    round.open[index] = false;
+                    round.answers[index] = Some(node.read(&round.request, received));
                 }
             }
             if !round.open.contains(&true) || enough(&round.answers) || now >= until || self.must_unite() {
@@ -232,7 +232,7 @@ impl Nodes {
     /// assigned to the cluster that lists its address.
     pub fn unite(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         self.united = true;
-        let until = BootTime::now() + FOR_MEMBERS;
+        let until = BootTime::now() + MEMBERS_TIMEOUT;
         let mut round = self.begin(Members, until);
         self.finish(&mut round, until, interrupt, |_| false)?;
         let clusters = round.answers.into_iter().map(|answer| Some(answer?.ok()?.reply));
@@ -255,27 +255,27 @@ impl Nodes {
 
     pub fn ask_one<R: Request>(
         &mut self,
-        place: usize,
+        index: usize,
         request: R,
         limit: BootTime,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Result<R::Reply, Fault>, Interrupted> {
-        let mut round = self.begin_with(request, limit, |other| other == place);
+        let mut round = self.begin_with(request, limit, |other| other == index);
         self.finish(&mut round, BootTime::NEVER, interrupt, |_| false)?;
-        let answer = round.answers.swap_remove(place);
-        Ok(answer.unwrap_or_else(|| Err(Fault::unexpected())).map(|said| said.reply))
+        let answer = round.answers.swap_remove(index);
+        Ok(answer.unwrap_or_else(|| Err(Fault::unexpected())).map(|answer| answer.reply))
     }
 
     /// The fault for a node that is configured twice: it already had our value when our request arrived.
-    pub(crate) fn named_twice(&self, place: usize) -> Fault {
+    pub(crate) fn named_twice(&self, index: usize) -> Fault {
         let text = "this Redis is named twice, under another name";
-        Fault { node: self.address(place).to_string(), ..Fault::new(FaultKind::Misconfigured, text) }
+        Fault { node: self.address(index).to_string(), ..Fault::new(FaultKind::Misconfigured, text) }
     }
 
     /// Gives slow nodes a moment to read the release before the program exits.
     pub fn linger(&mut self, interrupt: &mut dyn Interrupt) {
         let limit = BootTime::now() + LINGER;
-        while BootTime::now() < limit && self.nodes.iter().any(|node| node.connection.needs_patience()) {
+        while BootTime::now() < limit && self.nodes.iter().any(|node| node.connection.must_linger()) {
             if self.wait(limit, interrupt).is_err() {
                 return;
             }
@@ -328,8 +328,8 @@ impl Nodes {
         Ok(Err(Fault::new(FaultKind::Denied(Denied::Key), "the rights of this user are changing")))
     }
 
-    /// The command that gives our user on the node at `place` all rights for runs of this key.
-    pub fn acl_line(&self, place: usize, key: &Key) -> String {
-        acl_line(&self.nodes[place].connection, key, TO_HOLD)
+    /// The command that gives our user on the node at `index` all rights for runs of this key.
+    pub fn acl_line(&self, index: usize, key: &Key) -> String {
+        acl_line(&self.nodes[index].connection, key, TO_HOLD)
     }
 }

@@ -43,9 +43,9 @@ impl Sentinels {
     /// promoted on their side of the partition.
     fn replicas(&self, nodes: &mut Nodes) -> Result<Replicas, Fault> {
         let replicas = ask(nodes, &["REPLICAS", &self.master], parse, count_replicas)?;
-        let is_heard = |reply| Ok(silence(&parse(reply)?) <= SILENT_MASTER);
+        let is_reachable = |reply| Ok(silence(&parse(reply)?) <= SILENT_MASTER);
         if replicas.needed == replicas.known
-            || ask(nodes, &["MASTER", &self.master], is_heard, agreed) == Ok(true)
+            || ask(nodes, &["MASTER", &self.master], is_reachable, agreed) == Ok(true)
         {
             return Ok(replicas);
         }
@@ -53,7 +53,7 @@ impl Sentinels {
     }
 
     fn unknown(&self, nodes: &mut Nodes) -> Fault {
-        let first = |answers: &Answers<Vec<Facts>>| said(answers).next().cloned();
+        let first = |answers: &Answers<Vec<Facts>>| replies(answers).next().cloned();
         let masters = ask(nodes, &["MASTERS"], parse, first).unwrap_or_default();
         let known: Vec<String> = masters.into_iter().filter_map(|mut master| master.remove("name")).collect();
         let text = format!("the Sentinels know no master '{}'", escape(self.master.as_bytes()));
@@ -83,8 +83,8 @@ fn ask<R, T>(
     })
 }
 
-fn said<T>(answers: &Answers<T>) -> impl Iterator<Item = &T> {
-    answers.iter().flatten().flatten().map(|said| &said.reply)
+fn replies<T>(answers: &Answers<T>) -> impl Iterator<Item = &T> {
+    answers.iter().flatten().flatten().map(|answer| &answer.reply)
 }
 
 /// Counts the replicas as soon as no further answer can change the result. For each replica, the view of a majority
@@ -103,15 +103,15 @@ fn count_replicas(answers: &Answers<Vec<Facts>>) -> Option<Replicas> {
     let was_master = |replica: &Facts| replica.get("role-reported").is_some_and(|role| role == "master");
     let address = |replica: &Facts| (replica.get("ip").cloned(), replica.get("port").cloned());
     let majority = Votes::majority(answers.len());
-    if said(answers).count() < majority {
+    if replies(answers).count() < majority {
         return None;
     }
     let silent = answers.iter().filter(|answer| answer.is_none()).count();
-    let addresses: BTreeSet<_> = said(answers).flatten().map(address).collect();
+    let addresses: BTreeSet<_> = replies(answers).flatten().map(address).collect();
     let (mut needed, mut needed_cut_off) = (0, 0);
     for one in &addresses {
         let say = |what: fn(&Facts) -> bool| {
-            let views = said(answers).flatten().filter(|replica| address(replica) == *one);
+            let views = replies(answers).flatten().filter(|replica| address(replica) == *one);
             let votes = views.filter(|replica| what(replica)).count();
             let is_open = votes < majority && votes + silent >= majority;
             (!is_open).then_some(votes >= majority)
@@ -127,7 +127,7 @@ fn count_replicas(answers: &Answers<Vec<Facts>>) -> Option<Replicas> {
 /// What a majority says.
 fn agreed<T: Clone + PartialEq>(answers: &Answers<T>) -> Option<T> {
     let majority = Votes::majority(answers.len());
-    said(answers).find(|one| said(answers).filter(|other| other == one).count() >= majority).cloned()
+    replies(answers).find(|one| replies(answers).filter(|other| other == one).count() >= majority).cloned()
 }
 
 /// A Sentinel promotes no replica that has been silent for longer, in milliseconds.

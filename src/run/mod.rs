@@ -87,7 +87,7 @@ fn refused((what, reason): StartError) -> anyhow::Error {
 /// What the guard does when this process was killed and the whole job has ended. The guard opens connections of its own.
 fn release_lock(mut nodes: Nodes, config: &RunConfig) -> ReleaseLock {
     let slots = config.options.slots.clone();
-    let records = config.keeps_records.then_some(RunRecords { record: None, mark: None });
+    let records = config.keeps_records.then_some(RunRecords { record: None, tick_record: None });
     Box::new(move |token, until| {
         for key in slots {
             while let Released::Unconfirmed(fault) =
@@ -127,7 +127,7 @@ fn under_lock(
         }
     };
     let end = loop {
-        let event = job.next(signals, renewer.bell(), renewer.start_by());
+        let event = job.next(signals, renewer.event_fd(), renewer.start_by());
         report.job = job.pid();
         match event {
             JobEvent::Over(end) => break end,
@@ -137,7 +137,7 @@ fn under_lock(
                 if BootTime::now() >= renewer.start_by() {
                     renewer.start(Box::new(move |lease| shared.extend(lease)));
                 }
-                renewer.news().for_each(|news| report.handle(news));
+                renewer.events().for_each(|news| report.handle(news));
                 if report.is_to_stop() && job.stop(config.signal) {
                     report.tell_stopped();
                 }
@@ -153,7 +153,7 @@ fn under_lock(
     // All processes that had to end have ended. The guard ends while the lock is released.
     job.dismiss_guard();
     let nodes = renewer.stop();
-    renewer.news().for_each(|news| report.handle(news));
+    renewer.events().for_each(|news| report.handle(news));
     let records = records(config, held, &report, end);
     // Without a release, the lock lasts until its lease ends.
     let job_lives = matches!(end.reason, EndReason::Unkillable | EndReason::AnotherUser);
@@ -161,7 +161,7 @@ fn under_lock(
     let released = nodes.filter(|_| releases).map(|mut nodes| {
         let mut until_signal = UntilSignal::new(signals, if end.stop_requested { 1 } else { 2 });
         // A lock that is not released expires. A tick that is not marked as finished runs again: that is worth waiting for.
-        let marks = records.as_ref().is_some_and(|records| records.mark.is_some());
+        let marks = records.as_ref().is_some_and(|records| records.tick_record.is_some());
         let until = if marks { report.lease.valid_until } else { BootTime::now() };
         let released = release(&mut nodes, key, token, records.as_ref(), until, &mut until_signal);
         if released == Released::Lost
@@ -197,9 +197,9 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
     };
     let Seen::Run(holder) = Seen::parse(held.value.text()) else { return None };
     let counts = by_itself && !end.stop_requested && end.status != Some(JobStatus::Exited(NOT_NOW));
-    let mark = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
+    let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
         // Each node has its own time.
-        mark: TickRecord {
+        tick_record: TickRecord {
             tick: Tick::default(),
             command: config.command_number,
             holder: holder.clone(),
@@ -212,7 +212,7 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
     let ended = u64::try_from(now.as_millis()).unwrap_or_default();
     let record =
         Record { fencing: held.fencing.unwrap_or_default(), ended, end: how, holder, succeeded: None };
-    Some(RunRecords { record: Some(record), mark })
+    Some(RunRecords { record: Some(record), tick_record })
 }
 
 /// What the job's environment has besides the caller's. The first entry is one that no other run has.

@@ -28,18 +28,18 @@ const TICK_ANSWER: Duration = Duration::from_secs(300);
 const SHORTEST_TRY: Duration = Duration::from_millis(100);
 
 /// Timeout of the clean-up after giving up. Requests sent by then reach Redis even if we do not wait for the reply.
-const LEAVE: Duration = Duration::from_millis(250);
+const CLEANUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// After a split vote, each run retries after a random delay between zero and this plus three round trips. The range
 /// starts at zero so that the first run can get all nodes before the next one retries.
-const LOTS: Duration = Duration::from_millis(10);
+const SPLIT_DELAY: Duration = Duration::from_millis(10);
 
 /// How long a non-blocking run (`-n`) retries after split votes.
-const SPLIT: Duration = Duration::from_secs(2);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After a failed attempt, how long to wait for the remaining replies: this, or twice the time the attempt has taken if
 /// that is longer.
-const FOR_THE_OTHERS: Duration = Duration::from_millis(5);
+const SLOW_NODES_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// An acquisition in progress, whose first request has been started.
 pub struct Acquisition<'a> {
@@ -55,13 +55,13 @@ pub struct Acquisition<'a> {
     round: Round<Acquire<'a>>,
     /// The value that the current attempt stores.
     value: LockValue,
-    asked_at: BootTime,
+    sent_at: BootTime,
     /// The current attempt may have set the key on some node.
     may_hold: bool,
     /// Earlier attempts whose undo not all nodes have confirmed.
     unconfirmed: Vec<LockValue>,
     /// The attempt may take a free lock. If false, it may only join an outer run.
-    on_our_own: bool,
+    may_take: bool,
     /// At least one node has replied without an error.
     answered: bool,
     /// Why the previous attempt failed.
@@ -83,11 +83,11 @@ impl<'a> Acquisition<'a> {
         };
         // With one node, a single request joins or takes the lock. With several, some nodes may have lost an outer
         // run's lock, so the first attempt only tries to join.
-        let on_our_own = nodes.count() == 1 || options.outer_runs.is_empty();
+        let may_take = nodes.count() == 1 || options.outer_runs.is_empty();
         let value = options.holder.new_attempt(SystemTime::now());
         announce(value.token());
         let slot = options.first_slot;
-        let request = request(options, slot, &value, on_our_own);
+        let request = request(options, slot, &value, may_take);
         let round = nodes.begin(request, limit.max(started + SHORTEST_TRY));
         Self {
             nodes,
@@ -99,10 +99,10 @@ impl<'a> Acquisition<'a> {
             untried: options.slots.len() - 1,
             round,
             value,
-            asked_at: started,
+            sent_at: started,
             may_hold: true,
             unconfirmed: Vec::new(),
-            on_our_own,
+            may_take,
             answered: false,
             last_seen: None,
             soonest: None,
@@ -135,11 +135,11 @@ impl<'a> Acquisition<'a> {
         interrupt: &mut dyn Interrupt,
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<Option<Held>, NotAcquired> {
-        self.hear(interrupt)?;
+        self.receive(interrupt)?;
         if self.nodes.must_unite() {
             self.nodes.unite(interrupt)?;
             self.undo(self.started, interrupt)?;
-            self.on_our_own |= self.nodes.count() == 1;
+            self.may_take |= self.nodes.count() == 1;
             return Ok(None);
         }
         let answers = std::mem::take(&mut self.round.answers);
@@ -148,14 +148,14 @@ impl<'a> Acquisition<'a> {
         let attempt = Attempt {
             value: &self.value,
             unconfirmed: &self.unconfirmed,
-            on_our_own: self.on_our_own,
+            may_take: self.may_take,
             outer_runs: &self.options.outer_runs,
             key: self.options.key(),
         };
         match attempt.judge(answers) {
             Verdict::Won(won) => return self.hold(won, interrupt, report),
-            Verdict::Busy(busy, place) => self.after_busy(busy, place, interrupt, report)?,
-            Verdict::NotJoined => self.on_our_own = true,
+            Verdict::Busy(busy, index) => self.after_busy(busy, index, interrupt, report)?,
+            Verdict::NotJoined => self.may_take = true,
             Verdict::Split(holder) => self.after_split(holder, interrupt)?,
             Verdict::HeldByUs(at) => {
                 // Release the earlier attempt. `after_split` undoes the current one, which may hold other nodes.
@@ -164,10 +164,12 @@ impl<'a> Acquisition<'a> {
                 let _ = self.nodes.begin(release, BootTime::NEVER);
                 self.after_split(None, interrupt)?;
             }
-            Verdict::NamedTwice(place) => {
-                self.after_fault(self.nodes.named_twice(place), interrupt, report)?;
+            Verdict::NamedTwice(index) => {
+                self.after_fault(self.nodes.named_twice(index), interrupt, report)?;
             }
-            Verdict::Done(mark, asked) => return Err(NotAcquired::Done(mark, asked)),
+            Verdict::Done(tick_record, requested_at) => {
+                return Err(NotAcquired::Done(tick_record, requested_at));
+            }
             Verdict::Outdated(newest) => return Err(NotAcquired::Outdated(newest)),
             Verdict::Fault(fault) => self.after_fault(fault, interrupt, report)?,
         }
@@ -175,16 +177,16 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Waits for the nodes' answers to the present attempt, until its outcome is certain.
-    fn hear(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
+    fn receive(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         let granted = |answers: &Answers<Grant>| {
-            votes(answers, |_, answer| Some(matches!(answer, Ok(said) if said.reply.is_ours()))).outcome()
+            votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply.is_ours()))).outcome()
         };
         self.nodes
             .finish(&mut self.round, BootTime::NEVER, interrupt, |answers| granted(answers).is_some())?;
         if !self.nodes.must_unite() && granted(&self.round.answers) != Some(true) {
             // Wait briefly for the other nodes: their replies may show the holder or the cause of the failure.
             let now = BootTime::now();
-            let until = now + FOR_THE_OTHERS.max(2 * now.after(self.asked_at));
+            let until = now + SLOW_NODES_TIMEOUT.max(2 * now.after(self.sent_at));
             self.nodes.finish(&mut self.round, until, interrupt, |_| false)?;
         }
         Ok(())
@@ -198,8 +200,8 @@ impl<'a> Acquisition<'a> {
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<Option<Held>, NotAcquired> {
         let lease = self.options.timing.lease(won.since);
-        let must_settle = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest.is_some();
-        if must_settle && !won.joined {
+        let must_repair = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest.is_some();
+        if must_repair && !won.joined {
             let limit = lease.term_at.min(self.answer_due());
             let (key, value) = (self.key(), &self.value);
             match repair(self.nodes, self.options, key, value, won.fencing, limit, interrupt)? {
@@ -234,8 +236,8 @@ impl<'a> Acquisition<'a> {
     fn ask_again(&mut self) {
         self.value = self.options.holder.new_attempt(SystemTime::now());
         (self.announce)(self.value.token());
-        self.asked_at = BootTime::now();
-        let request = request(self.options, self.slot, &self.value, self.on_our_own);
+        self.sent_at = BootTime::now();
+        let request = request(self.options, self.slot, &self.value, self.may_take);
         self.round = self.nodes.begin(request, self.answer_due());
         self.may_hold = true;
     }
@@ -243,7 +245,7 @@ impl<'a> Acquisition<'a> {
     fn after_busy(
         &mut self,
         busy: Busy,
-        place: usize,
+        index: usize,
         interrupt: &mut dyn Interrupt,
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<(), NotAcquired> {
@@ -266,7 +268,7 @@ impl<'a> Acquisition<'a> {
         }
         self.last_seen = Some(NotAcquired::Busy(busy.clone()));
         let polled = self.waiter.polls;
-        let (slots, behind) = (&self.options.slots, (&busy, place));
+        let (slots, behind) = (&self.options.slots, (&busy, index));
         self.slot = self.waiter.wait(self.nodes, slots, self.slot, behind, self.limit, interrupt)?;
         if self.waiter.polls && !polled && !self.waiter.has_no_blpop {
             report(Progress::CannotBeWoken);
@@ -282,13 +284,13 @@ impl<'a> Acquisition<'a> {
     ) -> Result<(), NotAcquired> {
         let now = BootTime::now();
         if self.options.wait_limit == WaitLimit::Once {
-            self.limit = self.started + SPLIT;
+            self.limit = self.started + SPLIT_TIMEOUT;
         }
         if now >= self.limit {
             let disagree = || Fault::split(&self.nodes.describe(), self.options.key());
             return Err(holder.map_or_else(|| NotAcquired::Fault(disagree()), NotAcquired::Busy));
         }
-        let until = self.limit.min(now + up_to(LOTS + 3 * now.after(self.asked_at)));
+        let until = self.limit.min(now + up_to(SPLIT_DELAY + 3 * now.after(self.sent_at)));
         self.undo(until, interrupt)?;
         Ok(pause(until, interrupt)?)
     }
@@ -306,14 +308,14 @@ impl<'a> Acquisition<'a> {
                 || self.options.newest.is_some() && refused(SideKey::Newest);
             return left_out.and(if needed { Err(fault) } else { Ok(()) }).map_err(NotAcquired::Fault);
         }
-        let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.patience_ends();
+        let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.retry_deadline();
         if over || !fault.kind.is_temporary() || !report(Progress::Unavailable(&fault)) {
             // The last attempt may have timed out only because the wait limit was near, so report the previous result.
             let seen = self.last_seen.take().filter(|_| fault.kind == FaultKind::NoAnswer);
             return Err(seen.unwrap_or(NotAcquired::Fault(fault)));
         }
         self.last_seen = Some(NotAcquired::Fault(fault));
-        let until = self.patience_ends().min(BootTime::now() + self.outage.pause());
+        let until = self.retry_deadline().min(BootTime::now() + self.outage.pause());
         self.undo(until, interrupt)?;
         Ok(pause(until, interrupt)?)
     }
@@ -336,13 +338,13 @@ impl<'a> Acquisition<'a> {
 
     /// Undoes the current attempt, and passes on any wake-up that we may have consumed.
     fn leave(&mut self) {
-        let limit = BootTime::now() + LEAVE;
+        let limit = BootTime::now() + CLEANUP_TIMEOUT;
         let _ = self.undo(limit, &mut Never);
         self.nodes.linger(&mut Never);
         self.waiter.leave(self.nodes, self.key(), limit);
     }
 
-    fn patience_ends(&self) -> BootTime {
+    fn retry_deadline(&self) -> BootTime {
         let first_answer = match (self.options.once_per, self.options.wait_limit) {
             // Wait longer so as not to miss the tick, but not beyond the next one.
             (Some(period), _) => period.length().min(TICK_ANSWER),
@@ -354,7 +356,7 @@ impl<'a> Acquisition<'a> {
 
     /// The deadline for a request sent now.
     fn answer_due(&self) -> BootTime {
-        self.patience_ends().max(BootTime::now() + SHORTEST_TRY)
+        self.retry_deadline().max(BootTime::now() + SHORTEST_TRY)
     }
 
     fn key(&self) -> &'a Key {
@@ -367,11 +369,11 @@ fn ends_in(busy: &Busy) -> Duration {
     busy.expires_in.unwrap_or(Duration::MAX)
 }
 
-fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, on_our_own: bool) -> Acquire<'a> {
+fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, may_take: bool) -> Acquire<'a> {
     Acquire {
         key: &options.slots[slot],
         token: value.token(),
-        value: on_our_own.then(|| value.clone()),
+        value: may_take.then(|| value.clone()),
         ttl: options.timing.ttl(),
         outer_runs: &options.outer_runs,
         once_per: options.once_per.map(|period| (period, since_start())),

@@ -28,7 +28,8 @@ pub(super) fn repair(
     let run = || if let Seen::Run(holder) = Seen::parse(value.text()) { Some(holder) } else { None };
     let newest = options.newest.zip(run()).map(|(number, holder)| Newest { number, holder });
     let held = |answers: &Answers<Repaired>| {
-        votes(answers, |_, answer| Some(matches!(answer, Ok(said) if said.reply == Repaired::Held))).outcome()
+        votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply == Repaired::Held)))
+            .outcome()
     };
     let request = Repair { key, value, ttl: options.timing.ttl(), fencing, newest: newest.as_ref() };
     let mut round = nodes.begin(request, limit);

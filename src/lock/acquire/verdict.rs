@@ -10,7 +10,7 @@ pub(super) struct Attempt<'a> {
     /// Earlier attempts whose undo was not confirmed. Some nodes may still store their values.
     pub(super) unconfirmed: &'a [LockValue],
     /// No outer run is known to hold the lock, so it may be taken.
-    pub(super) on_our_own: bool,
+    pub(super) may_take: bool,
     pub(super) outer_runs: &'a OuterRuns,
     /// For messages.
     pub(super) key: &'a Key,
@@ -54,7 +54,7 @@ pub(super) struct Won {
 pub(super) fn may_hold(answers: &Answers<Grant>) -> bool {
     answers.iter().any(|answer| match answer {
         None => true,
-        Some(Ok(said)) => said.reply.is_ours(),
+        Some(Ok(answer)) => answer.reply.is_ours(),
         Some(Err(fault)) => fault.maybe_done,
     })
 }
@@ -64,9 +64,9 @@ impl Attempt<'_> {
         let (nodes, majority) = (answers.len(), Votes::majority(answers.len()));
         let mut won = Won { since: BootTime::NEVER, fencing: None, joined: false, ticks: vec![None; nodes] };
         let (mut granted, mut busy, mut faults) = (0, Vec::new(), Vec::new());
-        for (place, answer) in answers.into_iter().enumerate() {
+        for (index, answer) in answers.into_iter().enumerate() {
             let Answer { reply, sent_at } = match answer {
-                Some(Ok(said)) => said,
+                Some(Ok(answer)) => answer,
                 Some(Err(fault)) => {
                     faults.push(fault);
                     continue;
@@ -76,20 +76,20 @@ impl Attempt<'_> {
             match reply {
                 Grant::Taken { fencing, tick } => {
                     won.fencing = won.fencing.max(fencing);
-                    won.ticks[place] = tick;
+                    won.ticks[index] = tick;
                 }
                 Grant::Joined(outer) => {
                     won.fencing = won.fencing.max(self.outer_runs.fencing(outer));
                     won.joined = true;
                 }
                 Grant::Busy(holder) => {
-                    busy.push((holder, place));
+                    busy.push((holder, index));
                     continue;
                 }
                 Grant::Free => continue,
                 // One such reply is enough: the record was written to a majority, which may share only one node with
                 // ours.
-                Grant::Done(mark, asked) => return Verdict::Done(mark, asked),
+                Grant::Done(tick_record, requested_at) => return Verdict::Done(tick_record, requested_at),
                 Grant::Outdated(newest) => return Verdict::Outdated(newest),
             }
             (granted, won.since) = (granted + 1, won.since.min(sent_at));
@@ -98,23 +98,23 @@ impl Attempt<'_> {
             return Verdict::Won(won);
         }
         let held_by = |value: &LockValue| busy.iter().find(|(holder, _)| holder.value == value.text());
-        if let Some((_, place)) = held_by(self.value).filter(|_| nodes > 1) {
-            return Verdict::NamedTwice(*place);
+        if let Some((_, index)) = held_by(self.value).filter(|_| nodes > 1) {
+            return Verdict::NamedTwice(*index);
         }
         if let Some(at) = self.unconfirmed.iter().position(|value| held_by(value).is_some()) {
             return Verdict::HeldByUs(at);
         }
         let same = |one: &Busy| busy.iter().filter(|(holder, _)| holder.value == one.value).count();
         if let Some(at) = busy.iter().position(|(holder, _)| same(holder) >= majority) {
-            let (holder, place) = busy.swap_remove(at);
-            return Verdict::Busy(holder, place);
+            let (holder, index) = busy.swap_remove(at);
+            return Verdict::Busy(holder, index);
         }
         if faults.len() > nodes - majority {
             let fact =
                 format!("only {granted} of {nodes} nodes granted lock {}, {majority} needed", self.key);
             return Verdict::Fault(fault_of(&fact, nodes, faults));
         }
-        if !self.on_our_own && granted == 0 {
+        if !self.may_take && granted == 0 {
             return Verdict::NotJoined;
         }
         let most_are_taken = busy.len() > nodes - majority;
@@ -132,7 +132,7 @@ mod tests {
 
     /// `answers` has one character per node: `t` taken, `j` joined, `f` free, `.` no reply, `!` a fault, `?` a fault
     /// after which the key may be set; `a`, `b` held by another run, `o` by our own attempt, `d` by an earlier one.
-    fn verdict(answers: &str, on_our_own: bool) -> String {
+    fn verdict(answers: &str, may_take: bool) -> String {
         let attempt = || Holder::new("u", "h", 1, "p", None).new_attempt(SystemTime::UNIX_EPOCH);
         let [ours, earlier, a, b] = [attempt(), attempt(), attempt(), attempt()];
         let busy = |value: &LockValue| {
@@ -164,23 +164,18 @@ mod tests {
         let holds = if may_hold(&answers) { ", may hold" } else { "" };
         let key = Key::new(b"job".to_vec()).unwrap();
         let unconfirmed = [earlier.clone()];
-        let attempt = Attempt {
-            value: &ours,
-            unconfirmed: &unconfirmed,
-            on_our_own,
-            outer_runs: &outer_runs,
-            key: &key,
-        };
+        let attempt =
+            Attempt { value: &ours, unconfirmed: &unconfirmed, may_take, outer_runs: &outer_runs, key: &key };
         let verdict = match attempt.judge(answers) {
             Verdict::Won(won) => {
                 let joined = if won.joined { " joined" } else { "" };
                 format!("won{joined} since {} fencing {:?}", won.since.nanos(), won.fencing)
             }
-            Verdict::Busy(busy, place) => format!("busy {} at {place}", busy.value == a.text()),
+            Verdict::Busy(busy, index) => format!("busy {} at {index}", busy.value == a.text()),
             Verdict::Split(holder) => format!("split {}", holder.is_some()),
             Verdict::Fault(fault) => fault.text.split(';').next().unwrap().to_owned(),
             Verdict::HeldByUs(at) => format!("held by us {at}"),
-            Verdict::NamedTwice(place) => format!("named twice {place}"),
+            Verdict::NamedTwice(index) => format!("named twice {index}"),
             other => format!("{other:?}"),
         };
         format!("{verdict}{holds}")

@@ -22,7 +22,7 @@ const CAPS: [(Duration, Duration); 2] =
 const LONGEST_CAP: Duration = Duration::from_secs(5);
 
 /// How often to retry the other slots when BLPOP can watch only one.
-const ELSEWHERE: Duration = Duration::from_secs(1);
+const OTHER_SLOTS_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Waiter {
     started: BootTime,
@@ -53,7 +53,7 @@ impl Waiter {
         nodes: &mut Nodes,
         slots: &[Key],
         slot: usize,
-        (busy, place): (&Busy, usize),
+        (busy, index): (&Busy, usize),
         limit: BootTime,
         interrupt: &mut dyn Interrupt,
     ) -> Result<usize, Interrupted> {
@@ -74,9 +74,12 @@ impl Waiter {
         if can_be_woken {
             // In a cluster the slots are on different servers, and a connection can block on only one.
             let one = nodes.are_clusters() && slots.len() > 1;
-            let (first, heard, longest) =
-                if one { (slot, &slots[slot..=slot], longest.min(ELSEWHERE)) } else { (0, slots, longest) };
-            match self.sleep_until_woken(nodes, heard, longest, place, interrupt)? {
+            let (first, watched, longest) = if one {
+                (slot, &slots[slot..=slot], longest.min(OTHER_SLOTS_EVERY))
+            } else {
+                (0, slots, longest)
+            };
+            match self.sleep_until_woken(nodes, watched, longest, index, interrupt)? {
                 Slept::Woken(woken) => {
                     self.polling.reset();
                     return Ok(first + woken);
@@ -98,13 +101,13 @@ impl Waiter {
         nodes: &mut Nodes,
         slots: &[Key],
         longest: Duration,
-        place: usize,
+        index: usize,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Slept, Interrupted> {
         let began = BootTime::now();
-        self.woken_at = Some(place);
+        self.woken_at = Some(index);
         let limit = began + longest + LATE;
-        Ok(match nodes.ask_one(place, AwaitRelease { slots, longest }, limit, interrupt)? {
+        Ok(match nodes.ask_one(index, AwaitRelease { slots, longest }, limit, interrupt)? {
             Ok(Woken::At(slot)) => Slept::Woken(slot),
             // Check the elapsed time: some proxies reply to BLPOP at once with nil.
             Ok(Woken::No) if BootTime::now().after(began) >= longest / 2 => Slept::Long,
@@ -112,7 +115,7 @@ impl Waiter {
             Ok(Woken::Foreign(slot, element)) => {
                 self.polls = true;
                 let request = put_back(&slots[slot], &element);
-                let _ = nodes.ask_one(place, request, BootTime::now() + LATE, interrupt)?;
+                let _ = nodes.ask_one(index, request, BootTime::now() + LATE, interrupt)?;
                 Slept::TooShort
             }
             Err(fault) => {
@@ -125,8 +128,8 @@ impl Waiter {
 
     /// Passes a wake-up that we may have consumed on to another waiter.
     pub(super) fn leave(&self, nodes: &mut Nodes, key: &Key, limit: BootTime) {
-        if let Some(place) = self.woken_at.filter(|_| !self.polls) {
-            let _ = nodes.ask_one(place, pass_on(key), limit, &mut Never);
+        if let Some(index) = self.woken_at.filter(|_| !self.polls) {
+            let _ = nodes.ask_one(index, pass_on(key), limit, &mut Never);
         }
     }
 

@@ -38,20 +38,20 @@ pub(in crate::node) struct CurrentAccess {
     /// The reload function, and this node's index in its result.
     pub(in crate::node) renewal: Option<(Renewal, usize)>,
     /// When the last successful request was sent.
-    pub(in crate::node) let_in: Option<BootTime>,
+    pub(in crate::node) last_success: Option<BootTime>,
 }
 
 impl CurrentAccess {
     pub(super) fn renew(&mut self) {
-        if let Some((renewal, place)) = &self.renewal
+        if let Some((renewal, index)) = &self.renewal
             && let Some(mut all) = renewal()
         {
-            self.access = all.swap_remove(*place);
+            self.access = all.swap_remove(*index);
         }
     }
 
     /// Whether a refused password may soon be replaced in its file.
     pub(in crate::node) fn password_may_be_late(&self) -> bool {
-        self.renewal.is_some() && self.let_in.is_some_and(|at| BootTime::now() < at + FILE_IS_LATE)
+        self.renewal.is_some() && self.last_success.is_some_and(|at| BootTime::now() < at + FILE_IS_LATE)
     }
 }

@@ -158,7 +158,7 @@ impl Location {
 
     /// Stores the reply to `CLUSTER NODES`. After an error reply (no cluster, or no permission), locks need no
     /// confirmation by replicas.
-    pub(in crate::node) fn hear_of_cluster(&mut self, reply: &Value, now: BootTime) {
+    pub(in crate::node) fn update_cluster(&mut self, reply: &Value, now: BootTime) {
         let cluster = Cluster::read(reply).ok();
         self.replicas = Some((cluster.as_ref().map(Cluster::replicas).unwrap_or_default(), now));
         self.in_cluster = Some(cluster.is_some() || self.in_cluster == Some(true));

@@ -99,7 +99,7 @@ impl Connection {
     pub(super) fn new(access: Access, timeouts: Timeouts) -> Self {
         Self {
             location: Location::new(access.address.clone()),
-            current: CurrentAccess { access, renewal: None, let_in: None },
+            current: CurrentAccess { access, renewal: None, last_success: None },
             timeouts,
             wants_to_listen: false,
             state: State::Closed,
@@ -129,7 +129,7 @@ impl Connection {
     /// answer, and we could not know whether Redis has carried it out.
     pub(super) fn ask(&mut self, outgoing: Outgoing, now: BootTime) {
         if let State::Session(session) = &mut self.state {
-            if !session.is_owed() {
+            if !session.has_pending() {
                 let grants = matches!(outgoing.effect, Effect::Sets | Effect::Lengthens);
                 let must_ask = || self.location.has_sentinels() && self.location.must_count_replicas(now);
                 if session.stream.was_closed() || grants && must_ask() {
@@ -186,8 +186,8 @@ impl Connection {
     /// disconnect. `None` unless the connection is subscribed and idle.
     pub(super) fn listener(&mut self) -> Option<(bool, BorrowedFd<'_>)> {
         match &mut self.state {
-            State::Session(session) if session.listens && !session.is_owed() => {
-                Some((session.stream.was_told(), session.stream.waits_for().0))
+            State::Session(session) if session.listens && !session.has_pending() => {
+                Some((session.stream.was_notified(), session.stream.waits_for().0))
             }
             _ => None,
         }
@@ -205,7 +205,7 @@ impl Connection {
 
     /// Whether closing now could lose a release. If a server cannot send its reply to a request that sets the key, it
     /// discards the release queued after it. (Over plain TCP it keeps reading.)
-    pub(super) fn needs_patience(&self) -> bool {
+    pub(super) fn must_linger(&self) -> bool {
         let State::Session(session) = &self.state else { return false };
         let drops = matches!(self.location.address.endpoint, Endpoint::Unix(_))
             || session.stream.tls().is_some_and(|tls| !tls.is_handshaking());
@@ -219,7 +219,7 @@ impl Connection {
             State::Naming => (self.location.fd().map(|fd| (fd, PollFlags::POLLIN)), until),
             State::Connecting(connecting) => connecting.waits_for(),
             State::Failed(_) => (None, since),
-            State::Session(session) if session.is_owed() => (Some(session.stream.waits_for()), until),
+            State::Session(session) if session.has_pending() => (Some(session.stream.waits_for()), until),
             State::Session(_) | State::Closed => (None, BootTime::NEVER),
         }
     }
@@ -233,7 +233,7 @@ impl Connection {
             match self.receive() {
                 Ok(Received::Step) => continue,
                 Ok(Received::RawAnswer(answer)) => return Some(Ok(answer)),
-                Ok(Received::Cluster(reply)) => self.location.hear_of_cluster(&reply, now),
+                Ok(Received::Cluster(reply)) => self.location.update_cluster(&reply, now),
                 Ok(Received::MayNotWait(_)) if self.location.in_cluster == Some(true) => {
                     // The ACL recommended by earlier versions does not allow WAIT in a cluster.
                     self.location.do_without_replicas(now);
@@ -288,9 +288,9 @@ impl Connection {
         if needed == 0 {
             return session.unconfirmed.take();
         }
-        let patience = (self.step.1.after(now) / 2).as_millis().max(1);
-        let patience = u64::try_from(patience).unwrap_or(u64::MAX);
-        session.ask_for(Pending::Replicas(needed), redis::cmd("WAIT").arg(needed).arg(patience));
+        let timeout = (self.step.1.after(now) / 2).as_millis().max(1);
+        let timeout = u64::try_from(timeout).unwrap_or(u64::MAX);
+        session.ask_for(Pending::Replicas(needed), redis::cmd("WAIT").arg(needed).arg(timeout));
         session.stream.flush();
         None
     }
@@ -369,7 +369,7 @@ impl Connection {
 
     fn receive(&mut self) -> Result<Received, Fault> {
         match &mut self.state {
-            State::Session(session) if session.is_owed() => session.hear(),
+            State::Session(session) if session.has_pending() => session.receive(),
             State::Failed(fault) => Err(Fault { maybe_done: false, ..fault.clone() }),
             _ => Ok(Received::Nothing),
         }

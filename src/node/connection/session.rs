@@ -87,7 +87,7 @@ impl Session {
         self.listens = true;
     }
 
-    pub(super) fn is_owed(&self) -> bool {
+    pub(super) fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
 
@@ -106,7 +106,7 @@ impl Session {
         self.unconfirmed.is_some() || has_asked && self.stream.is_flushed()
     }
 
-    pub(super) fn hear(&mut self) -> Result<Received, Fault> {
+    pub(super) fn receive(&mut self) -> Result<Received, Fault> {
         let reply = match self.stream.receive() {
             Ok(None) => return Ok(Received::Nothing),
             Ok(Some(reply)) => reply,

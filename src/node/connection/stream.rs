@@ -28,17 +28,17 @@ pub(super) struct Stream {
     /// The write error, if any. Replies sent before the server disconnected can still be read.
     broken: Option<io::Error>,
     /// A change notification has arrived.
-    told: bool,
+    notified: bool,
 }
 
 impl Stream {
     pub(super) fn new(transport: Transport) -> Self {
         Self {
-            source: Source { transport, read: 0, heard: false, stopped: None },
+            source: Source { transport, read: 0, received: false, stopped: None },
             parser: Parser::new(),
             unsent: Vec::new(),
             broken: None,
-            told: false,
+            notified: false,
         }
     }
 
@@ -90,7 +90,7 @@ impl Stream {
     pub(super) fn receive(&mut self) -> Result<Option<Value>, Fault> {
         loop {
             match self.receive_any()? {
-                Some(Value::Push { .. }) => self.told = true,
+                Some(Value::Push { .. }) => self.notified = true,
                 reply => return Ok(reply),
             }
         }
@@ -98,9 +98,9 @@ impl Stream {
 
     /// Whether a change notification has arrived since the last call, perhaps buffered with the last reply. Call this
     /// only when no reply is pending.
-    pub(super) fn was_told(&mut self) -> bool {
+    pub(super) fn was_notified(&mut self) -> bool {
         let _ = self.receive();
-        std::mem::take(&mut self.told)
+        std::mem::take(&mut self.notified)
     }
 
     fn receive_any(&mut self) -> Result<Option<Value>, Fault> {
@@ -129,7 +129,7 @@ impl Stream {
             error.kind(),
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
         );
-        if self.source.heard || self.tls().is_some() || !has_hung_up {
+        if self.source.received || self.tls().is_some() || !has_hung_up {
             return fault;
         }
         fault.with_hint("if this port wants TLS, write rediss:// instead of redis://")
@@ -163,7 +163,7 @@ struct Source {
     /// How many bytes of the present reply were read.
     read: usize,
     /// The server has sent something.
-    heard: bool,
+    received: bool,
     stopped: Option<Stopped>,
 }
 
@@ -187,9 +187,9 @@ impl Read for Source {
             };
             match read {
                 Ok(0) => break Stopped::Ended(ErrorKind::UnexpectedEof.into()),
-                Ok(_) if !self.heard && buffer[0] == TLS_ALERT => break Stopped::Tls,
+                Ok(_) if !self.received && buffer[0] == TLS_ALERT => break Stopped::Tls,
                 Ok(count) => {
-                    self.heard = true;
+                    self.received = true;
                     self.read += count;
                     return Ok(count);
                 }

@@ -51,12 +51,12 @@ impl Request for Acquire<'_> {
     fn read(&self, reply: Value) -> Result<Grant, Fault> {
         let Value::Array(parts) = reply else { return Err(Fault::unexpected()) };
         match parts.as_slice() {
-            [Value::Int(1), fencing, asked, mark] => {
-                let before = serde_json::from_str::<TickRecord>(&text(mark)?).ok();
+            [Value::Int(1), fencing, requested_at, tick_record] => {
+                let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
                 let tick = |(period, _): (Period, _)| {
-                    let (asked, before) = (text(asked).ok()?.parse().ok()?, before.as_ref());
-                    let tick = period.tick(asked, before.map(|mark| &mark.tick));
-                    Some((tick, Schedule::after(before, period, asked)))
+                    let (requested_at, before) = (text(requested_at).ok()?.parse().ok()?, before.as_ref());
+                    let tick = period.tick(requested_at, before.map(|tick_record| &tick_record.tick));
+                    Some((tick, Schedule::after(before, period, requested_at)))
                 };
                 Ok(Grant::Taken { fencing: text(fencing)?.parse().ok(), tick: self.once_per.and_then(tick) })
             }
@@ -73,11 +73,12 @@ impl Request for Acquire<'_> {
             [Value::Int(3), Value::Int(0)] => Err(Fault::foreign_side_key(self.key, SideKey::Fence)),
             [Value::Int(3), Value::Int(1)] => Err(Fault::foreign_side_key(self.key, SideKey::Tick)),
             [Value::Int(3), _] => Err(Fault::foreign_side_key(self.key, SideKey::Newest)),
-            [Value::Int(5), Value::BulkString(mark), Value::Int(asked)] => match serde_json::from_slice(mark)
-            {
-                Ok(mark) => Ok(Grant::Done(Box::new(mark), asked.unsigned_abs())),
-                Err(_) => Err(Fault::foreign_side_key(self.key, SideKey::Tick)),
-            },
+            [Value::Int(5), Value::BulkString(tick_record), Value::Int(requested_at)] => {
+                match serde_json::from_slice(tick_record) {
+                    Ok(tick_record) => Ok(Grant::Done(Box::new(tick_record), requested_at.unsigned_abs())),
+                    Err(_) => Err(Fault::foreign_side_key(self.key, SideKey::Tick)),
+                }
+            }
             [Value::Int(4)] => Ok(Grant::Free),
             [Value::Int(6), Value::BulkString(newest)] => match serde_json::from_slice(newest) {
                 Ok(newest) => Ok(Grant::Outdated(Box::new(newest))),
@@ -223,8 +224,8 @@ impl Request for Repair<'_> {
     }
 
     /// If a failover lost the `--newest` number, an older run could start after this one.
-    fn must_be_replicated(&self, settled: &Repaired) -> bool {
-        self.newest.is_some() && *settled != Repaired::NotOurs
+    fn must_be_replicated(&self, repaired: &Repaired) -> bool {
+        self.newest.is_some() && *repaired != Repaired::NotOurs
     }
 }
 
@@ -250,7 +251,7 @@ pub struct Release<'a> {
 impl Request for Release<'_> {
     type Reply = bool;
 
-    fn pack(&self, place: usize, names: &KeyNames) -> Cmd {
+    fn pack(&self, index: usize, names: &KeyNames) -> Cmd {
         let mut wanted = if self.undoes { Vec::new() } else { vec![SideKey::Wake] };
         if self.records.is_some() {
             wanted.extend([SideKey::Last, SideKey::Tick, SideKey::Fence, SideKey::Runs]);
@@ -258,16 +259,21 @@ impl Request for Release<'_> {
         let side_keys = of_these(wanted, names);
         let mut cmd = eval(&RELEASE, self.key, &side_keys, names);
         cmd.arg(self.token.to_string()).arg(letters(&side_keys));
-        if let Some(RunRecords { record, mark }) = self.records {
+        if let Some(RunRecords { record, tick_record }) = self.records {
             cmd.arg(record.as_ref().map_or_else(|| "killed".to_owned(), json));
-            let tick = mark.as_ref().and_then(|mark| {
+            let tick = tick_record.as_ref().and_then(|tick_record| {
                 // If this node returned no tick at acquisition, use another node's.
-                mark.ticks.get(place).and_then(Option::as_ref).or_else(|| mark.ticks.iter().flatten().next())
+                tick_record
+                    .ticks
+                    .get(index)
+                    .and_then(Option::as_ref)
+                    .or_else(|| tick_record.ticks.iter().flatten().next())
             });
-            match (mark, tick) {
-                (Some(FinishedTick { mark, period, .. }), Some((tick, schedule))) => {
-                    let mark = TickRecord { tick: *tick, schedule: schedule.clone(), ..mark.clone() };
-                    cmd.arg(mark.text()).arg(millis(period.memory()))
+            match (tick_record, tick) {
+                (Some(FinishedTick { tick_record, period, .. }), Some((tick, schedule))) => {
+                    let tick_record =
+                        TickRecord { tick: *tick, schedule: schedule.clone(), ..tick_record.clone() };
+                    cmd.arg(tick_record.text()).arg(millis(period.memory()))
                 }
                 _ => cmd.arg("").arg(0),
             };
@@ -293,7 +299,7 @@ impl Request for Release<'_> {
 
     /// Without replication, a new master could keep the lock until it expires, or lack the tick record.
     fn must_be_replicated(&self, released: &bool) -> bool {
-        *released || self.records.is_some_and(|records| records.mark.is_some())
+        *released || self.records.is_some_and(|records| records.tick_record.is_some())
     }
 }
 
@@ -303,14 +309,14 @@ pub struct RunRecords {
     /// `None` if redlock-run was killed: the script then builds the record from the lock's value.
     pub record: Option<Record>,
     /// Set if the run completed a tick of `--once-per`.
-    pub mark: Option<FinishedTick>,
+    pub tick_record: Option<FinishedTick>,
 }
 
 impl RunRecords {
     /// The corrected records for a run whose release found the lock lost; `None` if there is nothing to correct.
     pub fn lost(self) -> Option<Self> {
         let record = self.record.filter(|record| record.end != RunEnd::Lost(true))?;
-        Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), mark: None })
+        Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), tick_record: None })
     }
 }
 
@@ -318,7 +324,7 @@ impl RunRecords {
 #[derive(Clone, Debug)]
 pub struct FinishedTick {
     /// The record to store, except that its tick and schedule come from `ticks`.
-    pub mark: TickRecord,
+    pub tick_record: TickRecord,
     /// One entry per node, by that node's clock; `None` if the node did not grant the lock.
     pub ticks: Vec<Option<(Tick, Schedule)>>,
     pub period: Period,

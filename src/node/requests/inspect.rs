@@ -1,7 +1,7 @@
 //! Who has a lock, and which locks there are.
 
 use super::script::{KeyNames, LOOK, eval, letters, of_these};
-use super::{Order, Request, TO_LOOK, left, text};
+use super::{Order, Request, TO_INSPECT, left, text};
 use crate::lease::{Key, Record, SideKey, TickRecord};
 use crate::node::cluster::Cluster;
 use crate::node::fault::Fault;
@@ -58,7 +58,7 @@ impl Request for Inspect<'_> {
     }
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (self.key, TO_LOOK)
+        (self.key, TO_INSPECT)
     }
 }
 

@@ -34,7 +34,7 @@ pub trait Request {
     type Reply;
 
     /// Builds the command for the node at `index`.
-    fn pack(&self, place: usize, names: &KeyNames) -> Cmd;
+    fn pack(&self, index: usize, names: &KeyNames) -> Cmd;
 
     /// Reads a reply that is not an error.
     fn read(&self, reply: Value) -> Result<Self::Reply, Fault>;
@@ -86,7 +86,7 @@ pub(in crate::node) const TO_HOLD: &[&str] = &[
 ];
 
 /// The commands that show who holds a lock.
-const TO_LOOK: &[&str] = &["eval", "type", "pttl", "getrange"];
+const TO_INSPECT: &[&str] = &["eval", "type", "pttl", "getrange"];
 
 /// Reads a reply of PTTL, which is negative for a key without an expiry.
 fn left(pttl: i64) -> Option<Duration> {

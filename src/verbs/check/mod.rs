@@ -236,8 +236,10 @@ fn whole_life(
         };
         let schedule = Schedule::default();
         let mark = TickRecord { tick: Tick::default(), command: 0, holder: holder.clone(), schedule };
-        let records =
-            RunRecords { record: Some(record), mark: Some(FinishedTick { mark, ticks: vec![tick], period }) };
+        let records = RunRecords {
+            record: Some(record),
+            tick_record: Some(FinishedTick { tick_record: mark, ticks: vec![tick], period }),
+        };
         ask(nodes, place, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
         Ok(())
     });

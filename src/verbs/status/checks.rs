@@ -68,7 +68,7 @@ fn overdue(lock: &State, is_named: bool, now: SystemTime) -> Option<String> {
     };
     let began = lock.last_run.as_ref().and_then(|run| run.record.holder.since());
     let began = began.and_then(|began| began.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default();
-    let due = moment(mark.schedule.due(period, mark.tick.asked, whole_millis(began)));
+    let due = moment(mark.schedule.due(period, mark.tick.requested_at, whole_millis(began)));
     let is_late = now.duration_since(due).is_ok_and(|late| late > period.apart());
     let held_for = Duration::from_millis(lock.held_for_ms.unwrap_or_default());
     let is_running = lock.holder.is_some() && held_for <= period.length() + period.apart();
