@@ -137,7 +137,7 @@ impl Key {
 
     /// If `name` is one of the `side_keys` of a lock or slot, returns that lock or slot.
     pub fn lock_of(name: &[u8], side_keys: &[SideKey]) -> Option<Self> {
-        let digits = name.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+        let digits = trailing_digits(name);
         let stem = if digits == 0 { name } else { name[..name.len() - digits].strip_suffix(b":")? };
         let lock = side_keys.iter().find_map(|side_key| stem.strip_suffix(side_key.suffix().as_bytes()))?;
         let is_lock = !lock.is_empty() && Self::lock_of(lock, &SideKey::ALL).is_none();
@@ -159,7 +159,7 @@ impl Key {
 
     /// The key without its `:slot:N` suffix, if it has one.
     pub fn without_slot(&self) -> Self {
-        let digits = self.0.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+        let digits = trailing_digits(&self.0);
         let stem = self.0[..self.0.len() - digits].strip_suffix(b":slot:").filter(|_| digits > 0);
         stem.map_or_else(|| self.clone(), |lock| Self(lock.to_vec()))
     }
@@ -207,13 +207,17 @@ fn name(c: char) -> String {
     }
 }
 
+fn trailing_digits(name: &[u8]) -> usize {
+    name.iter().rev().take_while(|byte| byte.is_ascii_digit()).count()
+}
+
 /// Where a reserved suffix begins.
 fn reserved_suffix(key: &[u8]) -> Option<usize> {
     let mut suffixes = SideKey::ALL.iter().map(|side_key| side_key.suffix()).chain(SPARE);
     if let Some(suffix) = suffixes.find(|suffix| key.ends_with(suffix.as_bytes())) {
         return Some(key.len() - suffix.len());
     }
-    let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+    let digits = trailing_digits(key);
     let stem = &key[..key.len() - digits];
     let suffix = RESERVED_NUMBERED.iter().find(|suffix| stem.ends_with(suffix.as_bytes()))?;
     (digits > 0).then(|| stem.len() - suffix.len())

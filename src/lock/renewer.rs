@@ -2,7 +2,7 @@
 
 use super::inspect::inspect;
 use super::options::{Held, LockOptions};
-use super::round::{fault_of, votes};
+use super::round::{too_few_answers, votes};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Lease};
 use crate::node::{
@@ -128,11 +128,7 @@ impl Renewer {
             publish,
             forgotten: Vec::new(),
             stop: Stop(Arc::clone(&self.stop)),
-            events: EventSender {
-                sender: self.sender.clone(),
-                event_fd: Arc::clone(&self.event_fd),
-                running: false,
-            },
+            events: EventSender { sender: self.sender.clone(), event_fd: Arc::clone(&self.event_fd) },
         };
         let started = spawn_quiet("renewer", move || thread.run());
         self.start_by = started.is_err().then(|| BootTime::now() + START_AGAIN);
@@ -158,8 +154,6 @@ impl Renewer {
 struct EventSender {
     sender: Sender<LeaseEvent>,
     event_fd: Arc<EventFd>,
-    /// True while the thread works: if this is dropped then, the thread has panicked.
-    running: bool,
 }
 
 impl EventSender {
@@ -171,7 +165,7 @@ impl EventSender {
 
 impl Drop for EventSender {
     fn drop(&mut self) {
-        if self.running {
+        if std::thread::panicking() {
             self.send(LeaseEvent::RenewerDied);
         }
     }
@@ -212,14 +206,8 @@ enum Extended {
 }
 
 impl RenewerThread {
-    fn run(mut self) {
-        self.events.running = true;
-        self.renew();
-        self.events.running = false;
-    }
-
     /// Extends until stopped, lost, or out of time.
-    fn renew(&mut self) {
+    fn run(mut self) {
         let timing = self.options.timing;
         let mut retry = Backoff::new(timing.first_retry(), timing.longest_retry());
         let mut failed = 0;
@@ -329,10 +317,7 @@ impl RenewerThread {
                 Ok(Extended::Yes)
             }
             Some(false) => Ok(Extended::Lost),
-            None => {
-                let faults = round.answers.into_iter().flatten().filter_map(Result::err).collect();
-                Ok(Extended::Unknown(fault_of("too few nodes answer", nodes.count(), faults)))
-            }
+            None => Ok(Extended::Unknown(too_few_answers(round.answers))),
         }
     }
 
@@ -356,13 +341,8 @@ impl RenewerThread {
     /// Reports the loss at once, then looks up and reports the new holder.
     fn lose(&mut self, nodes: &mut Nodes) {
         self.events.send(LeaseEvent::Lost);
-        let found = inspect(
-            nodes,
-            &self.options.slots[self.held.slot],
-            &[],
-            self.held.lease.valid_until,
-            &mut self.stop,
-        );
+        let key = &self.options.slots[self.held.slot];
+        let found = inspect(nodes, key, &[], self.held.lease.valid_until, &mut self.stop);
         self.events.send(LeaseEvent::NewOwner(match found {
             Ok(Ok(found)) if found.kind == "none" => NewOwner::Nobody,
             Ok(Ok(found)) => NewOwner::Holder(found.busy),

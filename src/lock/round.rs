@@ -21,11 +21,10 @@ pub(super) fn votes<T>(
 
 /// The fault of a round without a majority: the only node's fault, or `fact` followed by the fault of each node.
 pub(super) fn fault_of(fact: &str, nodes: usize, mut faults: Vec<Fault>) -> Fault {
-    match faults.pop() {
-        Some(only) if nodes == 1 => only,
-        last => {
-            faults.extend(last);
-            Fault::joined(fact, &faults)
-        }
-    }
+    if nodes == 1 && faults.len() == 1 { faults.remove(0) } else { Fault::joined(fact, &faults) }
+}
+
+pub(super) fn too_few_answers<T>(answers: Answers<T>) -> Fault {
+    let nodes = answers.len();
+    fault_of("too few nodes answer", nodes, answers.into_iter().flatten().filter_map(Result::err).collect())
 }

@@ -8,7 +8,7 @@
 use super::acquire::Acquisition;
 use super::options::{LockOptions, NotAcquired, Progress, WaitLimit};
 use super::release::{Released, release};
-use super::round::{fault_of, votes};
+use super::round::{too_few_answers, votes};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Key, OuterRuns, Timing, Token};
 use crate::node::{Answers, Busy, Extend, Fault, Interrupt, Never, Nodes, Ownership, pause};
@@ -102,10 +102,7 @@ fn pass_on(
         let fault = match joined(&round.answers) {
             Some(true) => break,
             Some(false) => return Err(NotAcquired::Fault(Fault::taken_away(&nodes.describe(), key))),
-            None => {
-                let faults = round.answers.into_iter().flatten().filter_map(Result::err).collect();
-                fault_of("too few nodes answer", nodes.count(), faults)
-            }
+            None => too_few_answers(round.answers),
         };
         if !fault.kind.is_temporary() || BootTime::now() >= until {
             return Err(NotAcquired::Fault(fault));

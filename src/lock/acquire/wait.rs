@@ -80,13 +80,9 @@ impl Waiter {
                 (0, slots, longest)
             };
             match self.sleep_until_woken(nodes, watched, longest, index, interrupt)? {
-                Slept::Woken(woken) => {
+                Slept::Enough(woken) => {
                     self.polling.reset();
-                    return Ok(first + woken);
-                }
-                Slept::Long => {
-                    self.polling.reset();
-                    return Ok(slot);
+                    return Ok(woken.map_or(slot, |woken| first + woken));
                 }
                 Slept::TooShort => until = until.min(BootTime::now() + self.polling.pause()),
             }
@@ -108,9 +104,9 @@ impl Waiter {
         self.woken_at = Some(index);
         let limit = began + longest + LATE;
         Ok(match nodes.ask_one(index, AwaitRelease { slots, longest }, limit, interrupt)? {
-            Ok(Woken::At(slot)) => Slept::Woken(slot),
+            Ok(Woken::At(slot)) => Slept::Enough(Some(slot)),
             // Check the elapsed time: some proxies reply to BLPOP at once with nil.
-            Ok(Woken::No) if BootTime::now().after(began) >= longest / 2 => Slept::Long,
+            Ok(Woken::No) if BootTime::now().after(began) >= longest / 2 => Slept::Enough(None),
             Ok(Woken::No) => Slept::TooShort,
             Ok(Woken::Foreign(slot, element)) => {
                 self.polls = true;
@@ -140,9 +136,8 @@ impl Waiter {
 }
 
 enum Slept {
-    /// The watched slot with this index was released.
-    Woken(usize),
-    Long,
+    /// The watched slot with this index was released, or (`None`) BLPOP timed out.
+    Enough(Option<usize>),
     /// BLPOP failed or returned early. The caller must pause to avoid a busy loop.
     TooShort,
 }

@@ -64,7 +64,7 @@ impl Connecting {
         (socket.map(|socket| (socket.as_fd(), PollFlags::POLLOUT)), until)
     }
 
-    /// Gives the socket when it is connected, and an error when no address is left.
+    /// Returns the socket when it is connected, and an error when no address is left.
     pub(super) fn advance(&mut self, now: BootTime) -> Result<Option<Socket>, Fault> {
         self.again_at = BootTime::NEVER;
         while let Some(target) = self.targets.front().cloned() {

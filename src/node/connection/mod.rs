@@ -90,7 +90,7 @@ enum State {
     /// The host name is being resolved, or the Sentinels are being asked.
     Naming,
     Connecting(Connecting),
-    /// There is no connection; [`Connection::advance`] gives the reason.
+    /// There is no connection; [`Connection::advance`] returns the reason.
     Failed(Fault),
     Session(Session),
 }

@@ -36,9 +36,7 @@ impl Request for Inspect<'_> {
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let side_keys = of_these(self.side_keys.to_vec(), names);
-        let mut cmd = eval(&LOOK, self.key, &side_keys, names);
-        cmd.arg("").arg(letters(&side_keys));
-        cmd
+        eval(&LOOK, self.key, &side_keys, names).arg("").arg(letters(&side_keys)).take()
     }
 
     fn read(&self, reply: Value) -> Result<KeyState, Fault> {

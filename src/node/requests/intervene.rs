@@ -17,9 +17,7 @@ impl Request for Stop<'_> {
     type Reply = bool;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let mut cmd = eval(&STOP, self.key, &[], names);
-        cmd.arg(self.token.to_string()).arg("");
-        cmd
+        eval(&STOP, self.key, &[], names).arg(self.token.to_string()).arg("").take()
     }
 
     fn read(&self, reply: Value) -> Result<bool, Fault> {
