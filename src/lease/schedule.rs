@@ -1,29 +1,28 @@
-//! What a completed tick leaves in Redis: for the other runs of that tick, and for monitoring, which asks whether the next one
-//! was missed.
+//! The record of a completed tick. Other runs of the same tick use it to skip the command, and monitoring uses it to
+//! detect a missed tick.
 //!
-//! `--once-per` tells the shortest time between two ticks. Many lines also pause, at night or at weekends. So the marks keep
-//! the last pauses, and a line may pause again where it did so a week or a day before.
+//! `--once-per` gives the shortest time between two ticks, but many schedules also pause at night or at weekends. The
+//! record therefore keeps the recent pauses, and a pause is expected again a day or a week later.
 
 use super::tick::millis;
 use super::{Holder, Period, Tick};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// So many pauses are kept: two a day for a week.
+/// How many pauses a record keeps: two a day for a week.
 const MOST_PAUSES: usize = 14;
 
-/// Scripts read so many bytes of a mark.
-const LONGEST_MARK: usize = 1100;
+/// How many bytes of a tick record the scripts read.
+const LONGEST_RECORD: usize = 1100;
 
 const DAY: u64 = 24 * 3600;
 
-/// What a completed run leaves for the others of its tick.
+/// The last completed tick, as stored at `K:tick`.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct TickRecord {
-    /// When that was.
     #[serde(flatten)]
     pub tick: Tick,
-    /// What [`fingerprint`](super::fingerprint) gives for its command.
+    /// The [`fingerprint`](super::fingerprint) of the command.
     pub command: u64,
     #[serde(flatten)]
     pub holder: Holder,
@@ -32,37 +31,37 @@ pub struct TickRecord {
 }
 
 impl TickRecord {
-    /// The text that is stored.
+    /// The JSON to store. Drops the oldest pauses until scripts can read all of it.
     pub fn text(mut self) -> String {
         loop {
             let text = serde_json::to_string(&self).unwrap_or_default();
-            if text.len() <= LONGEST_MARK || self.schedule.pauses.pop().is_none() {
+            if text.len() <= LONGEST_RECORD || self.schedule.pauses.pop().is_none() {
                 return text;
             }
         }
     }
 }
 
-/// How often a line runs.
+/// How often a scheduled command runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Schedule {
-    /// The period in milliseconds. The second release does not write it.
+    /// The period in milliseconds. Missing in records written by the second version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     period: Option<u64>,
-    /// Gaps that were longer, the newest first: when the run before the gap was asked for, in seconds since 1970, and how many
-    /// seconds later the next one was.
+    /// Gaps longer than the period, the newest first: (request time of the run before the gap, in seconds since 1970;
+    /// length in seconds).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pauses: Vec<(u64, u64)>,
 }
 
 impl Schedule {
-    /// What is known when a run was asked for at `asked`, after the one that has left `before`.
-    pub fn after(before: Option<&TickRecord>, period: Period, asked: u64) -> Self {
+    /// The schedule to store for a run requested at `requested_at`. `before` is the previous tick record.
+    pub fn after(before: Option<&TickRecord>, period: Period, requested_at: u64) -> Self {
         let mut pauses = Vec::new();
         if let Some(before) = before {
-            let gap = Duration::from_millis(asked.saturating_sub(before.tick.asked));
+            let gap = Duration::from_millis(requested_at.saturating_sub(before.tick.requested_at));
             if gap > period.length() + period.apart() {
-                pauses.push((before.tick.asked / 1000, gap.as_secs()));
+                pauses.push((before.tick.requested_at / 1000, gap.as_secs()));
             }
             pauses.extend(&before.schedule.pauses);
             pauses.truncate(MOST_PAUSES);
@@ -70,27 +69,27 @@ impl Schedule {
         Self { period: Some(millis(period.length())), pauses }
     }
 
-    /// The shortest time between two ticks, if the mark tells it.
+    /// The shortest time between two ticks, if the record has it.
     pub fn period(&self) -> Option<Period> {
         self.period.filter(|period| *period > 0).map(|period| Period::new(Duration::from_millis(period)))
     }
 
-    /// When the next tick is due, after the run that was asked for at `asked`; in milliseconds since 1970. The last run of the
-    /// lock began at `began`: somebody may have started it by hand, which leaves no mark.
-    pub fn due(&self, period: Period, asked: u64, began: u64) -> u64 {
+    /// When the next tick is due after the one requested at `requested_at`, in milliseconds since 1970. `began` is the
+    /// start of the lock's latest run, which may be a manual run that wrote no tick record.
+    pub fn due(&self, period: Period, requested_at: u64, began: u64) -> u64 {
         let [length, apart] = [period.length(), period.apart()].map(millis);
         let pause = |days: u64| {
             let before = |from: u64| from.saturating_add(days * DAY).saturating_mul(1000);
-            self.pauses.iter().find(|(from, _)| asked.abs_diff(before(*from)) <= apart + 1000)
+            self.pauses.iter().find(|(from, _)| requested_at.abs_diff(before(*from)) <= apart + 1000)
         };
-        // Months differ in length.
+        // For periods over a week, use the longest known gap, because months differ in length.
         let longest = || {
             let is_rare = period.length().as_secs() > 7 * DAY;
             self.pauses.iter().filter(|_| is_rare).max_by_key(|(_, length)| *length)
         };
         let pause = pause(7).or_else(|| pause(1)).or_else(longest);
         let gap = pause.map_or(length, |(_, seconds)| seconds.saturating_mul(1000).max(length));
-        let due = asked.saturating_add(gap);
+        let due = requested_at.saturating_add(gap);
         match began.saturating_add(apart).checked_sub(due) {
             Some(later) => due.saturating_add((later / length + 1).saturating_mul(length)),
             None => due,
@@ -100,29 +99,29 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY, LONGEST_MARK, Schedule, TickRecord, millis};
+    use super::{DAY, LONGEST_RECORD, Schedule, TickRecord, millis};
     use crate::lease::{Holder, Period, Tick};
     use std::time::Duration;
 
     const HOUR: u64 = 3600;
 
-    /// Plays six weeks of a line that runs at `times` (seconds after midnight) on the days that `runs` tells. Gives the days on
-    /// which a tick was called overdue, although the line was done each time.
+    /// Simulates six weeks of runs at `times` (seconds after midnight) on the days that `runs` selects. Returns the
+    /// days on which a tick was wrongly considered overdue.
     fn false_alarms(period: u64, times: &[u64], runs: fn(u64) -> bool) -> Vec<u64> {
         let period = Period::new(Duration::from_secs(period));
         let (mut last, mut alarms): (Option<TickRecord>, _) = (None, Vec::new());
         // Day 4 after 1970 was a Monday.
         for day in (0..42).filter(|day| runs(*day)) {
             for time in times {
-                let asked = ((4 + day) * DAY + time) * 1000;
+                let requested_at = ((4 + day) * DAY + time) * 1000;
                 if let Some(last) = &last {
-                    let due = last.schedule.due(period, last.tick.asked, last.tick.asked);
-                    if asked > due + millis(period.apart()) {
+                    let due = last.schedule.due(period, last.tick.requested_at, last.tick.requested_at);
+                    if requested_at > due + millis(period.apart()) {
                         alarms.push(day);
                     }
                 }
-                let schedule = Schedule::after(last.as_ref(), period, asked);
-                let tick = Tick { asked, ..Tick::default() };
+                let schedule = Schedule::after(last.as_ref(), period, requested_at);
+                let tick = Tick { requested_at, ..Tick::default() };
                 let holder = Holder::new("root", "web1", 7, "report", None);
                 last = Some(TickRecord { tick, command: 1, holder, schedule });
             }
@@ -149,21 +148,23 @@ mod tests {
     fn a_run_by_hand_makes_up_for_a_missed_tick_and_not_for_the_next_one() {
         let period = Period::new(Duration::from_secs(DAY));
         // At three o'clock of some day.
-        let asked = (100 * DAY + 3 * HOUR) * 1000;
-        let due = |began: u64| Schedule::default().due(period, asked, asked + began * HOUR * 1000) - asked;
+        let requested_at = (100 * DAY + 3 * HOUR) * 1000;
+        let due = |began: u64| {
+            Schedule::default().due(period, requested_at, requested_at + began * HOUR * 1000) - requested_at
+        };
         for (began, days) in [(0, 1), (20, 1), (23, 2), (31, 2), (46, 2), (47, 3)] {
             assert_eq!(due(began), days * DAY * 1000, "{began}");
         }
     }
 
     #[test]
-    fn the_longest_mark_can_be_read_by_scripts() {
+    fn the_longest_tick_record_can_be_read_by_scripts() {
         let wide = "𝄞".repeat(100);
         let holder = Holder::new(&wide, &wide, u32::MAX, &wide, None);
-        let tick = Tick { asked: 1 << 41, phase: Some(1 << 41), steady: 4 };
+        let tick = Tick { requested_at: 1 << 41, phase: Some(1 << 41), steady: 4 };
         let schedule = Schedule { period: Some(1 << 41), pauses: vec![(1 << 31, DAY); 14] };
         let text = TickRecord { tick, command: (1 << 53) - 1, holder, schedule }.text();
-        assert!(text.len() <= LONGEST_MARK && text.len() > LONGEST_MARK - 30, "{}", text.len());
+        assert!(text.len() <= LONGEST_RECORD && text.len() > LONGEST_RECORD - 30, "{}", text.len());
         assert!(serde_json::from_str::<TickRecord>(&text).is_ok());
     }
 }

@@ -8,8 +8,8 @@ use crate::node::{
 };
 use std::collections::BTreeSet;
 
-/// What stands at the key on a majority of the nodes, and what its runs have left at `side_keys`, as the node knows it that has
-/// seen the latest. Nothing stands there (`none`) also where nobody has what would keep another run from a majority.
+/// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
+/// `side_keys`. If no value has a majority, the key counts as absent (type `none`).
 pub fn inspect(
     nodes: &mut Nodes,
     key: &Key,
@@ -17,17 +17,17 @@ pub fn inspect(
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<KeyState, Fault>, Interrupted> {
-    let first = look_once(nodes, key, side_keys, limit, interrupt)?;
+    let first = inspect_once(nodes, key, side_keys, limit, interrupt)?;
     if !first.as_ref().is_err_and(|fault| fault.kind == FaultKind::Denied(Denied::Key)) {
         return Ok(first);
     }
-    // The user may only read, or not know how the last run ended; or both.
+    // The user may lack write permission, access to `K:last`, or both.
     for (reads_only, wants_last) in [(true, true), (false, false), (true, false)] {
         nodes.read_only(reads_only);
         if !wants_last {
             nodes.without(&[SideKey::Last]);
         }
-        let found = look_once(nodes, key, side_keys, limit, interrupt)?;
+        let found = inspect_once(nodes, key, side_keys, limit, interrupt)?;
         if found.is_ok() {
             return Ok(found);
         }
@@ -36,7 +36,7 @@ pub fn inspect(
     Ok(first)
 }
 
-fn look_once(
+fn inspect_once(
     nodes: &mut Nodes,
     key: &Key,
     side_keys: &[SideKey],
@@ -46,7 +46,7 @@ fn look_once(
     let (mut found, mut faults) = (Vec::new(), Vec::new());
     for answer in nodes.ask(Inspect { key, side_keys }, limit, interrupt)?.into_iter().flatten() {
         match answer {
-            Ok(said) => found.push(said.reply),
+            Ok(answer) => found.push(answer.reply),
             Err(fault) => faults.push(fault),
         }
     }
@@ -55,18 +55,21 @@ fn look_once(
         let fact = format!("too few nodes answer, {majority} needed");
         return Ok(Err(fault_of(&fact, nodes.count(), faults)));
     }
-    // A node that was away may be the only one that has forgotten a success.
+    // Check all nodes: the one with the newest record may have been down during the last success.
     let succeeded = found.iter().filter_map(|one| one.last.as_ref()?.last_success()).max();
     let last = found.iter().filter_map(|one| one.last.clone()).max_by_key(|last| last.fencing);
     let last = last.map(|last| Record { succeeded, ..last });
     let runs = found.iter().flat_map(|one| one.runs.iter().chain(&one.last).cloned()).collect();
-    let tick = found.iter().filter_map(|one| one.tick.clone()).max_by_key(|mark| mark.tick.asked);
+    let tick = found
+        .iter()
+        .filter_map(|one| one.tick.clone())
+        .max_by_key(|tick_record| tick_record.tick.requested_at);
     let same = |one: &&KeyState| found.iter().filter(|other| other.is_like(one)).count() >= majority;
     let shown = found.iter().find(same).cloned().unwrap_or_else(KeyState::nothing);
     Ok(Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown }))
 }
 
-/// All locks that are like `pattern`: of those that somebody has taken lately, unless with `--no-trace`.
+/// Lists the recently used locks that match `pattern`. Locks used only with `--no-trace` are not found.
 pub fn list(
     nodes: &mut Nodes,
     pattern: &[u8],
@@ -76,8 +79,8 @@ pub fn list(
     if nodes.count() > 1 {
         nodes.unite(interrupt)?;
     }
-    for place in 0..nodes.count() {
-        match list_one(nodes, place, pattern, interrupt)? {
+    for index in 0..nodes.count() {
+        match list_one(nodes, index, pattern, interrupt)? {
             Ok(found) => locks.extend(found),
             Err(fault) => faults.push(fault),
         }
@@ -91,20 +94,20 @@ pub fn list(
 /// The locks of one node; of a cluster, those of all its masters.
 fn list_one(
     nodes: &mut Nodes,
-    place: usize,
+    index: usize,
     pattern: &[u8],
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<Vec<Key>, Fault>, Interrupted> {
-    let cluster = nodes.ask_one(place, Members, BootTime::NEVER, interrupt)?;
+    let cluster = nodes.ask_one(index, Members, BootTime::NEVER, interrupt)?;
     let masters = cluster.map(|cluster| cluster.masters()).unwrap_or_default();
     let mut locks = Vec::new();
     for master in 0..masters.len().max(1) {
         if let Some(Endpoint::Tcp(host, port)) = masters.get(master) {
-            nodes.go_to(place, host, *port);
+            nodes.go_to(index, host, *port);
         }
         let mut cursor = 0;
         loop {
-            match nodes.ask_one(place, Scan { cursor, pattern }, BootTime::NEVER, interrupt)? {
+            match nodes.ask_one(index, Scan { cursor, pattern }, BootTime::NEVER, interrupt)? {
                 Ok((next, found)) => {
                     locks.extend(found);
                     cursor = next;

@@ -2,7 +2,7 @@
 
 use super::inspect::inspect;
 use super::options::{Held, LockOptions};
-use super::round::{fault_of, votes};
+use super::round::{too_few_answers, votes};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Lease};
 use crate::node::{
@@ -20,78 +20,73 @@ use std::time::Duration;
 /// When the thread cannot be started, it is tried again after this.
 const START_AGAIN: Duration = Duration::from_millis(100);
 
-/// The TTL that is sent when a node has told us that the lock has changed: it asks whether the lock is still ours, and leaves the
-/// lease as it is. If it were extended, two runs that share a lock would tell each other of that for ever.
-const LOOK: Duration = Duration::from_millis(1);
+/// The TTL sent after a change notification. It is too short to extend the lease, so the request only checks ownership.
+/// A real extension would make two runs that share a lock notify each other endlessly.
+const CHECK_ONLY_TTL: Duration = Duration::from_millis(1);
 
-/// What the renewer has learned, in the order in which it happened.
+/// An event that the renewer sends to the main thread.
 #[derive(Debug)]
 pub enum LeaseEvent {
-    /// The lease was extended.
     Extended(Lease),
-    /// A try to extend failed; whether the lock is ours is unknown, and it will be tried again. Holds how many tries in
-    /// a row have failed.
+    /// A renewal failed and will be retried; ownership is unknown. Includes the number of consecutive failures.
     Failing(Fault, u32),
-    /// The lease is over without an answer from Redis: another run may have the lock. Only told where the job goes on all the
-    /// same. If an extension succeeds later, the lock was ours all the time.
+    /// The lease expired without a reply from Redis, so another run may have the lock. Sent only if the job may outlive
+    /// its lease. If a later renewal succeeds, the lock was never lost.
     Lapsed,
-    /// Somebody has asked for the end of our job. Told again with each extension.
+    /// `redlock-run stop` has asked this run to end. Repeated with each renewal.
     ToStop,
     /// The lock is definitely gone. The renewer ends.
     Lost,
-    /// After [`Self::Lost`]: what stands at the key now.
+    /// Follows [`Self::Lost`].
     NewOwner(NewOwner),
-    /// The renewer's thread died of a bug: the lease is not extended any more.
+    /// The renewer thread panicked, so the lease is no longer extended.
     RenewerDied,
 }
 
-/// What stands at the key of a lock that was lost.
+/// Who holds the lock after we lost it.
 #[derive(Debug)]
 pub enum NewOwner {
-    /// Another's lock.
     Holder(Busy),
     Nobody,
-    /// There was no answer, or the run ended before it.
+    /// Redis did not reply, or the run ended first.
     Unknown,
 }
 
 /// Called with each extended lease, at once and in the renewer's thread.
 pub type OnExtended = Box<dyn Fn(Lease) + Send>;
 
-/// Keeps a lock for as long as its job runs.
+/// Renews a lock while its job runs.
 ///
-/// The thread starts only when the first renewal comes near: a job that is shorter needs none. It
-/// sleeps without the nodes and takes them only to extend, so that stopping it costs no switch to the
-/// thread and back.
+/// The thread starts only when the first renewal is near, so short jobs need none. It locks `nodes` only during a
+/// renewal, so [`Self::stop`] can normally take them without waiting for the thread.
 pub struct Renewer {
     nodes: Arc<Mutex<Option<Nodes>>>,
     options: LockOptions,
     held: Held,
     /// Whether the job goes on when its lease runs out.
     goes_on: bool,
-    /// When the thread is to be started; `None`: it was.
+    /// When to start the thread; `None` once it has started.
     start_by: Option<BootTime>,
     stop: Arc<EventFd>,
-    bell: Arc<EventFd>,
+    event_fd: Arc<EventFd>,
     sender: Sender<LeaseEvent>,
-    news: Receiver<LeaseEvent>,
+    events: Receiver<LeaseEvent>,
 }
 
-/// The descriptors of a renewer. They are made before the lock is taken, so that nothing can fail once we have it.
+/// The renewer's eventfds. They are created before the lock is taken, so that creating the renewer cannot fail.
 pub struct RenewerFds {
     stop: EventFd,
-    news: EventFd,
+    events: EventFd,
 }
 
 impl RenewerFds {
     pub fn new() -> io::Result<Self> {
         let event = || EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
-        Ok(Self { stop: event()?, news: event()? })
+        Ok(Self { stop: event()?, events: event()? })
     }
 }
 
 impl Renewer {
-    /// A renewer for a lock just granted.
     pub fn new(
         nodes: Nodes,
         options: &LockOptions,
@@ -99,7 +94,7 @@ impl Renewer {
         goes_on: bool,
         renewer_fds: RenewerFds,
     ) -> Self {
-        let (sender, news) = channel();
+        let (sender, events) = channel();
         let (mut options, mut held) = (options.clone(), held.clone());
         if nodes.have_replicas() {
             options.timing = options.timing.with_replicas();
@@ -112,9 +107,9 @@ impl Renewer {
             held,
             goes_on,
             stop: Arc::new(renewer_fds.stop),
-            bell: Arc::new(renewer_fds.news),
+            event_fd: Arc::new(renewer_fds.events),
             sender,
-            news,
+            events,
         }
     }
 
@@ -123,10 +118,9 @@ impl Renewer {
         self.start_by.unwrap_or(BootTime::NEVER)
     }
 
-    /// Starts the thread. A system that has no room for one may have it a moment later: then [`Self::start_by`] names
-    /// that.
+    /// Starts the thread. If that fails for lack of resources, [`Self::start_by`] returns the time to retry.
     pub fn start(&mut self, publish: OnExtended) {
-        let keeping = RenewerThread {
+        let thread = RenewerThread {
             nodes: Arc::clone(&self.nodes),
             options: self.options.clone(),
             held: self.held.clone(),
@@ -134,48 +128,45 @@ impl Renewer {
             publish,
             forgotten: Vec::new(),
             stop: Stop(Arc::clone(&self.stop)),
-            teller: EventSender { sender: self.sender.clone(), bell: Arc::clone(&self.bell), keeps: false },
+            events: EventSender { sender: self.sender.clone(), event_fd: Arc::clone(&self.event_fd) },
         };
-        let started = spawn_quiet("renewer", move || keeping.run());
+        let started = spawn_quiet("renewer", move || thread.run());
         self.start_by = started.is_err().then(|| BootTime::now() + START_AGAIN);
     }
 
-    /// Readable when there is news.
-    pub fn bell(&self) -> BorrowedFd<'_> {
-        self.bell.as_fd()
+    /// Readable when there are events.
+    pub fn event_fd(&self) -> BorrowedFd<'_> {
+        self.event_fd.as_fd()
     }
 
-    pub fn news(&self) -> impl Iterator<Item = LeaseEvent> {
-        let _ = self.bell.read();
-        self.news.try_iter()
+    pub fn events(&self) -> impl Iterator<Item = LeaseEvent> {
+        let _ = self.event_fd.read();
+        self.events.try_iter()
     }
 
-    /// Stops extending and gives the nodes back; `None` when the thread died of a bug.
+    /// Stops renewing and returns the nodes; `None` if the thread panicked while using them.
     pub fn stop(&mut self) -> Option<Nodes> {
         let _ = self.stop.write(1);
         self.nodes.lock().ok()?.take()
     }
 }
 
-/// Tells the main thread.
 struct EventSender {
     sender: Sender<LeaseEvent>,
-    bell: Arc<EventFd>,
-    /// True while the thread works: if this is dropped then, the thread has panicked.
-    keeps: bool,
+    event_fd: Arc<EventFd>,
 }
 
 impl EventSender {
-    fn tell(&self, news: LeaseEvent) {
-        let _ = self.sender.send(news);
-        let _ = self.bell.write(1);
+    fn send(&self, event: LeaseEvent) {
+        let _ = self.sender.send(event);
+        let _ = self.event_fd.write(1);
     }
 }
 
 impl Drop for EventSender {
     fn drop(&mut self) {
-        if self.keeps {
-            self.tell(LeaseEvent::RenewerDied);
+        if std::thread::panicking() {
+            self.send(LeaseEvent::RenewerDied);
         }
     }
 }
@@ -195,17 +186,16 @@ impl Interrupt for Stop {
 struct RenewerThread {
     nodes: Arc<Mutex<Option<Nodes>>>,
     options: LockOptions,
-    /// With the lease as it was extended last.
+    /// `held.lease` is updated with each renewal.
     held: Held,
     goes_on: bool,
     publish: OnExtended,
-    /// The nodes whose last answer was that the lock is not ours. They count as "no" until the lock is restored there.
+    /// Indexes of the nodes that last replied "not yours". They count as no votes until the lock is restored on them.
     forgotten: Vec<usize>,
     stop: Stop,
-    teller: EventSender,
+    events: EventSender,
 }
 
-/// What came of a try to extend the lease.
 enum Extended {
     /// A majority has extended it.
     Yes,
@@ -216,28 +206,23 @@ enum Extended {
 }
 
 impl RenewerThread {
-    fn run(mut self) {
-        self.teller.keeps = true;
-        self.keep();
-        self.teller.keeps = false;
-    }
-
     /// Extends until stopped, lost, or out of time.
-    fn keep(&mut self) {
+    fn run(mut self) {
         let timing = self.options.timing;
         let mut retry = Backoff::new(timing.first_retry(), timing.longest_retry());
         let mut failed = 0;
         let mut lapsed = false;
-        // At once: from then on the nodes tell us of changes.
+        // Renew at once, because the first renewal subscribes to change notifications.
         let mut next = BootTime::now();
-        let (mut told, mut listeners) = (false, Vec::new());
-        // A proxy that hangs up after each reply, or a run that shares the lock, wakes us for nothing.
+        let (mut notified, mut listeners) = (false, Vec::new());
+        // Rate-limits needless checks, caused by a proxy that disconnects after each reply or by a run that shares the
+        // lock.
         let mut after_false_alarm = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
         let mut rest = BootTime::now();
         loop {
-            let until = if told { BootTime::now() } else { next };
+            let until = if notified { BootTime::now() } else { next };
             let Ok(woken) = pause_for(&listeners, until, &mut self.stop) else { return };
-            let may_be_lost = told || woken;
+            let may_be_lost = notified || woken;
             if may_be_lost && pause(rest.min(next), &mut self.stop).is_err() {
                 return;
             }
@@ -246,18 +231,18 @@ impl RenewerThread {
                 return;
             }
             if now >= lease.valid_until && !std::mem::replace(&mut lapsed, true) {
-                self.teller.tell(LeaseEvent::Lapsed);
+                self.events.send(LeaseEvent::Lapsed);
             }
             let nodes = Arc::clone(&self.nodes);
-            // Taken by `stop`, or left by a panic: either way there is nothing more to do here.
+            // Exit if the mutex is poisoned or `stop` has taken the nodes.
             let Ok(mut nodes) = nodes.lock() else { return };
             let Some(nodes) = nodes.as_mut() else { return };
             if listeners.is_empty() {
                 nodes.listen();
             }
-            let ttl = if may_be_lost { LOOK } else { self.options.timing.ttl() };
+            let ttl = if may_be_lost { CHECK_ONLY_TTL } else { self.options.timing.ttl() };
             let extended = self.extend(nodes, ttl, now + lease.longest_try(now));
-            (told, listeners) = nodes.listeners();
+            (notified, listeners) = nodes.listeners();
             match extended {
                 Err(Interrupted) => return,
                 Ok(Extended::Yes) => {
@@ -274,13 +259,13 @@ impl RenewerThread {
                 Ok(Extended::Lost) => return self.lose(nodes),
                 Ok(Extended::Unknown(fault)) => {
                     failed += 1;
-                    self.teller.tell(LeaseEvent::Failing(fault, failed));
+                    self.events.send(LeaseEvent::Failing(fault, failed));
                     // The first retry comes at once: most failures are a connection that was cut while idle.
                     next = BootTime::now();
                     if failed > 1 {
                         next = next + retry.pause();
                     }
-                    // But what happens at the end of the lease must happen on time.
+                    // Do not sleep past the end of the lease.
                     let end = if self.goes_on { lease.valid_until } else { lease.term_at };
                     if BootTime::now() < end {
                         next = next.min(end);
@@ -300,42 +285,39 @@ impl RenewerThread {
         let mut round = nodes.begin(request, limit);
         let now = |answers: &Answers<Ownership>| votes(answers, |_, answer| is_ours(answer)).outcome();
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |answers| now(answers).is_some())?;
-        if now(&round.answers) == Some(true) && ttl != LOOK {
+        if now(&round.answers) == Some(true) && ttl != CHECK_ONLY_TTL {
             let ours =
-                round.answers.iter().flatten().flatten().filter(|said| said.reply != Ownership::NotOurs);
+                round.answers.iter().flatten().flatten().filter(|answer| answer.reply != Ownership::NotOurs);
             self.held.lease =
-                self.options.timing.lease(ours.map(|said| said.sent_at).min().unwrap_or(BootTime::NEVER));
+                self.options.timing.lease(ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER));
             (self.publish)(self.held.lease);
-            self.teller.tell(LeaseEvent::Extended(self.held.lease));
-            // The lease is safe. What the others say shows where the lock has to be restored.
+            self.events.send(LeaseEvent::Extended(self.held.lease));
+            // The lease is extended. Wait for the other nodes to learn where the lock must be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
-        let standing = votes(&round.answers, |place, answer| {
-            is_ours(answer).or(self.forgotten.contains(&place).then_some(false))
+        let standing = votes(&round.answers, |index, answer| {
+            is_ours(answer).or(self.forgotten.contains(&index).then_some(false))
         });
-        for (place, answer) in round.answers.iter().enumerate() {
+        for (index, answer) in round.answers.iter().enumerate() {
             if let Some(ours) = answer.as_ref().and_then(is_ours) {
-                self.forgotten.retain(|forgotten| *forgotten != place);
-                self.forgotten.extend((!ours).then_some(place));
+                self.forgotten.retain(|forgotten| *forgotten != index);
+                self.forgotten.extend((!ours).then_some(index));
             }
         }
         match standing.outcome() {
             Some(true) => {
-                if round.answers.iter().flatten().flatten().any(|said| said.reply == Ownership::ToStop) {
-                    self.teller.tell(LeaseEvent::ToStop);
+                if round.answers.iter().flatten().flatten().any(|answer| answer.reply == Ownership::ToStop) {
+                    self.events.send(LeaseEvent::ToStop);
                 }
-                let shared = |said: &Answer<Ownership>| said.reply == Ownership::Shared;
-                // An outer run restores its lock itself, and we join it there.
+                let shared = |answer: &Answer<Ownership>| answer.reply == Ownership::Shared;
+                // A shared lock is restored by the outer run; our next renewal joins it again.
                 if !self.forgotten.is_empty() && !round.answers.iter().flatten().flatten().any(shared) {
                     self.restore(nodes)?;
                 }
                 Ok(Extended::Yes)
             }
             Some(false) => Ok(Extended::Lost),
-            None => {
-                let faults = round.answers.into_iter().flatten().filter_map(Result::err).collect();
-                Ok(Extended::Unknown(fault_of("too few nodes answer", nodes.count(), faults)))
-            }
+            None => Ok(Extended::Unknown(too_few_answers(round.answers))),
         }
     }
 
@@ -349,24 +331,19 @@ impl RenewerThread {
             newest: None,
         };
         let mut round =
-            nodes.begin_with(request, self.held.lease.term_at, |place| self.forgotten.contains(&place));
+            nodes.begin_with(request, self.held.lease.term_at, |index| self.forgotten.contains(&index));
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
-        let restored = |place: &usize| matches!(&round.answers[*place], Some(Ok(said)) if said.reply != Repaired::NotOurs);
-        self.forgotten.retain(|place| !restored(place));
+        let restored = |index: &usize| matches!(&round.answers[*index], Some(Ok(answer)) if answer.reply != Repaired::NotOurs);
+        self.forgotten.retain(|index| !restored(index));
         Ok(())
     }
 
-    /// Tells of the loss at once, and who has the lock now as soon as that is known.
+    /// Reports the loss at once, then looks up and reports the new holder.
     fn lose(&mut self, nodes: &mut Nodes) {
-        self.teller.tell(LeaseEvent::Lost);
-        let found = inspect(
-            nodes,
-            &self.options.slots[self.held.slot],
-            &[],
-            self.held.lease.valid_until,
-            &mut self.stop,
-        );
-        self.teller.tell(LeaseEvent::NewOwner(match found {
+        self.events.send(LeaseEvent::Lost);
+        let key = &self.options.slots[self.held.slot];
+        let found = inspect(nodes, key, &[], self.held.lease.valid_until, &mut self.stop);
+        self.events.send(LeaseEvent::NewOwner(match found {
             Ok(Ok(found)) if found.kind == "none" => NewOwner::Nobody,
             Ok(Ok(found)) => NewOwner::Holder(found.busy),
             Ok(Err(_)) | Err(Interrupted) => NewOwner::Unknown,
@@ -374,10 +351,10 @@ impl RenewerThread {
     }
 }
 
-/// `None`: a fault says nothing about the lock, unless something else stands in its place.
+/// Returns `None` (unknown) for a fault, except when the key now holds data that is not a lock.
 fn is_ours(answer: &Result<Answer<Ownership>, Fault>) -> Option<bool> {
     match answer {
-        Ok(said) => Some(said.reply != Ownership::NotOurs),
+        Ok(answer) => Some(answer.reply != Ownership::NotOurs),
         Err(fault) => (fault.kind == FaultKind::NotALock).then_some(false),
     }
 }

@@ -21,8 +21,8 @@ use std::time::Duration;
 /// How long the end of a run waits for nodes that are slower than the majority.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// How long the nodes have to name the servers of their clusters.
-const FOR_MEMBERS: Duration = Duration::from_millis(250);
+/// Timeout of `CLUSTER NODES` in [`Nodes::unite`].
+const MEMBERS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The nodes of a lock, each with a connection that is made when first needed.
 pub struct Nodes {
@@ -39,7 +39,7 @@ pub struct Round<R: Request> {
     number: u32,
     limit: BootTime,
     pub answers: Answers<R::Reply>,
-    /// Whose answers are still awaited.
+    /// For each node, whether its answer is pending.
     open: Vec<bool>,
     /// How often each node may still redirect us.
     hops: Vec<u32>,
@@ -57,7 +57,7 @@ impl Nodes {
         Self { nodes, round: 0, united: false }
     }
 
-    /// Has each new connection ask `renewal` for the present passwords and certificates.
+    /// Makes each new connection call `renewal` to reload passwords and certificates.
     pub fn renewed_by(mut self, renewal: &Renewal) -> Self {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             node.connection.current.renewal = Some((Arc::clone(renewal), number));
@@ -70,9 +70,9 @@ impl Nodes {
         Self::of(self.nodes.iter().map(Node::again).collect())
     }
 
-    /// The node at `place` once for each address of its host name, which was looked up before.
-    pub fn at_each_address(&self, place: usize) -> Vec<(IpAddr, Self)> {
-        let node = &self.nodes[place];
+    /// Returns a separate client for each IP address of the node at `index`. Its host name must already be resolved.
+    pub fn at_each_address(&self, index: usize) -> Vec<(IpAddr, Self)> {
+        let node = &self.nodes[index];
         let alone = |address: &SocketAddr| {
             let mut node = node.again();
             node.connection.location.only = Some(*address);
@@ -81,22 +81,22 @@ impl Nodes {
         node.connection.location.addresses().iter().map(alone).collect()
     }
 
-    /// With the next renewal, asks the nodes to tell us when the lock has changed.
+    /// Makes the next renewal subscribe to change notifications for the lock.
     pub fn listen(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.connection.wants_to_listen = true);
     }
 
-    /// Whether a node has told us that the lock has changed, and the connections on which nodes will tell us. They are also
-    /// readable when the server is gone.
+    /// Returns whether a change notification has arrived, and descriptors that become readable on the next one or on
+    /// disconnect.
     pub fn listeners(&mut self) -> (bool, Vec<OwnedFd>) {
-        let mut told = false;
+        let mut notified = false;
         let listeners = self.nodes.iter_mut().filter_map(|node| {
-            let (was_told, fd) = node.connection.listener()?;
-            told |= was_told;
+            let (was_notified, fd) = node.connection.listener()?;
+            notified |= was_notified;
             fd.try_clone_to_owned().ok()
         });
         let fds = listeners.collect();
-        (told, fds)
+        (notified, fds)
     }
 
     /// Whether a node has shown that it belongs to a cluster.
@@ -109,22 +109,22 @@ impl Nodes {
         self.nodes.iter().any(|node| node.connection.location.replicas().known > 0)
     }
 
-    /// Sends the next requests for the node at `place` to this server of its cluster.
-    pub fn go_to(&mut self, place: usize, host: &str, port: u16) {
-        self.nodes[place].connection.go_to(host, port, false);
+    /// Sends the next requests for the node at `index` to this server of its cluster.
+    pub fn go_to(&mut self, index: usize, host: &str, port: u16) {
+        self.nodes[index].connection.go_to(host, port, false);
     }
 
     pub fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    pub fn address(&self, place: usize) -> &Address {
-        &self.nodes[place].connection.location.address
+    pub fn address(&self, index: usize) -> &Address {
+        &self.nodes[index].connection.location.address
     }
 
     /// All addresses, for messages.
     pub fn describe(&self) -> String {
-        let addresses: Vec<_> = (0..self.count()).map(|place| self.address(place).to_string()).collect();
+        let addresses: Vec<_> = (0..self.count()).map(|index| self.address(index).to_string()).collect();
         addresses.join(", ")
     }
 
@@ -133,7 +133,7 @@ impl Nodes {
         self.nodes.iter_mut().for_each(|node| node.names.without(side_keys));
     }
 
-    /// Whether [`Inspect`](super::Inspect) is sent so that it needs no right to write.
+    /// Sets whether [`Inspect`](super::Inspect) uses `EVAL_RO`, which needs no write permission.
     pub fn read_only(&mut self, reads_only: bool) {
         self.nodes.iter_mut().for_each(|node| node.names.reads_only = reads_only);
     }
@@ -143,13 +143,13 @@ impl Nodes {
         self.nodes.iter().any(|node| node.names.has(side_key))
     }
 
-    /// Sends a request to every node, as far as that is possible without waiting and without a thread;
-    /// [`Self::finish`] does the rest. After `limit` the nodes count as silent.
+    /// Sends a request to every node, as far as that is possible without waiting and without a thread; [`Self::finish`]
+    /// does the rest. The request times out at `limit`.
     pub fn begin<R: Request>(&mut self, request: R, limit: BootTime) -> Round<R> {
         self.begin_with(request, limit, |_| true)
     }
 
-    /// [`Self::begin`] for those nodes whose places are `wanted`.
+    /// Like [`Self::begin`], but only for the nodes whose index `wanted` accepts.
     pub fn begin_with<R: Request>(
         &mut self,
         request: R,
@@ -158,15 +158,15 @@ impl Nodes {
     ) -> Round<R> {
         self.round = self.round.wrapping_add(1);
         let open: Vec<bool> = (0..self.nodes.len()).map(wanted).collect();
-        for (place, node) in self.nodes.iter_mut().enumerate().filter(|(place, _)| open[*place]) {
-            node.ask(&request, place, self.round, limit);
+        for (index, node) in self.nodes.iter_mut().enumerate().filter(|(index, _)| open[*index]) {
+            node.ask(&request, index, self.round, limit);
         }
         let (answers, hops) = (open.iter().map(|_| None).collect(), vec![HOPS; open.len()]);
         Round { request, number: self.round, limit, answers, open, hops }
     }
 
-    /// Waits until the answers are `enough`, or all are there, or until `until`, or until the nodes
-    /// [must unite](Self::must_unite). May be called again for the rest.
+    /// Waits until `enough` returns true, all nodes have answered, `until` passes, or [`Self::must_unite`] becomes
+    /// true. Call it again to collect the remaining answers.
     pub fn finish<R: Request>(
         &mut self,
         round: &mut Round<R>,
@@ -176,20 +176,20 @@ impl Nodes {
     ) -> Result<(), Interrupted> {
         loop {
             let now = BootTime::now();
-            for (place, node) in self.nodes.iter_mut().enumerate() {
-                while let Some(heard) = node.connection.advance(now) {
+            for (index, node) in self.nodes.iter_mut().enumerate() {
+                while let Some(received) = node.connection.advance(now) {
                     // A late answer to an earlier round says nothing about this one.
-                    let late = matches!(&heard, Ok(answer) if answer.round != round.number);
-                    if late || !round.open[place] {
+                    let late = matches!(&received, Ok(answer) if answer.round != round.number);
+                    if late || !round.open[index] {
                         continue;
                     }
-                    if round.hops[place] > 0 && node.follows(&heard) {
-                        round.hops[place] -= 1;
-                        node.ask(&round.request, place, round.number, round.limit);
+                    if round.hops[index] > 0 && node.follows(&received) {
+                        round.hops[index] -= 1;
+                        node.ask(&round.request, index, round.number, round.limit);
                         continue;
                     }
-                    round.open[place] = false;
-                    round.answers[place] = Some(node.read(&round.request, heard));
+                    round.open[index] = false;
+                    round.answers[index] = Some(node.read(&round.request, received));
                 }
             }
             if !round.open.contains(&true) || enough(&round.answers) || now >= until || self.must_unite() {
@@ -228,16 +228,16 @@ impl Nodes {
         !self.united && self.nodes.len() > 1 && self.are_clusters()
     }
 
-    /// Keeps one node for each cluster: any of its servers can answer for the others. A silent node belongs to the cluster
-    /// that lists its address.
+    /// Merges nodes of the same cluster into one, since they all lead to the same key. A node that does not reply is
+    /// assigned to the cluster that lists its address.
     pub fn unite(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         self.united = true;
-        let until = BootTime::now() + FOR_MEMBERS;
+        let until = BootTime::now() + MEMBERS_TIMEOUT;
         let mut round = self.begin(Members, until);
         self.finish(&mut round, until, interrupt, |_| false)?;
         let clusters = round.answers.into_iter().map(|answer| Some(answer?.ok()?.reply));
         let mut nodes: Vec<(Node, Option<Cluster>)> = self.nodes.drain(..).zip(clusters).collect();
-        // The silent ones come last, when all clusters are known.
+        // Handle nodes without a reply last, when all clusters are known.
         nodes.sort_by_key(|(_, cluster)| cluster.is_none());
         let mut known: Vec<Cluster> = Vec::new();
         for (node, cluster) in nodes {
@@ -253,30 +253,29 @@ impl Nodes {
         Ok(())
     }
 
-    /// Asks one node.
     pub fn ask_one<R: Request>(
         &mut self,
-        place: usize,
+        index: usize,
         request: R,
         limit: BootTime,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Result<R::Reply, Fault>, Interrupted> {
-        let mut round = self.begin_with(request, limit, |other| other == place);
+        let mut round = self.begin_with(request, limit, |other| other == index);
         self.finish(&mut round, BootTime::NEVER, interrupt, |_| false)?;
-        let answer = round.answers.swap_remove(place);
-        Ok(answer.unwrap_or_else(|| Err(Fault::unexpected())).map(|said| said.reply))
+        let answer = round.answers.swap_remove(index);
+        Ok(answer.unwrap_or_else(|| Err(Fault::unexpected())).map(|answer| answer.reply))
     }
 
-    /// The node at `place` was asked once, and had our own value already.
-    pub(crate) fn named_twice(&self, place: usize) -> Fault {
+    /// The fault for a node that is configured twice: it already had our value when our request arrived.
+    pub(crate) fn named_twice(&self, index: usize) -> Fault {
         let text = "this Redis is named twice, under another name";
-        Fault { node: self.address(place).to_string(), ..Fault::new(FaultKind::Misconfigured, text) }
+        Fault { node: self.address(index).to_string(), ..Fault::new(FaultKind::Misconfigured, text) }
     }
 
-    /// After the release and before the program ends: gives slow nodes a moment to read it.
+    /// Gives slow nodes a moment to read the release before the program exits.
     pub fn linger(&mut self, interrupt: &mut dyn Interrupt) {
         let limit = BootTime::now() + LINGER;
-        while BootTime::now() < limit && self.nodes.iter().any(|node| node.connection.needs_patience()) {
+        while BootTime::now() < limit && self.nodes.iter().any(|node| node.connection.must_linger()) {
             if self.wait(limit, interrupt).is_err() {
                 return;
             }
@@ -294,8 +293,8 @@ impl Nodes {
         wait(&fds, until.min(limit), interrupt)
     }
 
-    /// After Redis has refused a key: finds out which one, and from now on does without the side keys that this user may not
-    /// use. (Redis refuses the whole script for one key, and does not name it.)
+    /// Finds out which keys this user may not access, and stops using those side keys. Redis rejects a whole script for
+    /// one denied key without naming it.
     pub fn leave_out_refused(
         &mut self,
         key: &Key,
@@ -311,7 +310,7 @@ impl Nodes {
                     Some(SideKey::Fence) if fault.kind == FaultKind::Denied(Denied::Key) => {
                         let text = format!("{} (the counter of fencing tokens, {key}:fence)", fault.text);
                         let line = fault.hint.unwrap_or_default();
-                        let hint = Some(format!("--no-trace does without, or: {line}"));
+                        let hint = Some(format!("turn fencing tokens off with --no-trace, or: {line}"));
                         return Ok(Err(Fault { text, hint, ..fault }));
                     }
                     Some(side_key) if fault.kind == FaultKind::Denied(Denied::Key) => {
@@ -325,12 +324,12 @@ impl Nodes {
         if left_out {
             return Ok(Ok(()));
         }
-        // No key is refused any more: an administrator is changing the rights. To try again might never end.
+        // No key is denied any more, so the ACL is being changed. Fail, because retrying could loop for ever.
         Ok(Err(Fault::new(FaultKind::Denied(Denied::Key), "the rights of this user are changing")))
     }
 
-    /// The command that gives our user on the node at `place` all rights for runs of this key.
-    pub fn acl_line(&self, place: usize, key: &Key) -> String {
-        acl_line(&self.nodes[place].connection, key, TO_HOLD)
+    /// The command that gives our user on the node at `index` all rights for runs of this key.
+    pub fn acl_line(&self, index: usize, key: &Key) -> String {
+        acl_line(&self.nodes[index].connection, key, TO_HOLD)
     }
 }

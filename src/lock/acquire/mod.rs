@@ -17,78 +17,77 @@ use std::time::{Duration, SystemTime};
 use verdict::{Attempt, Verdict, Won, may_hold};
 use wait::Waiter;
 
-/// How long a run without a limit waits for a Redis that never said anything: a first-time user or a
-/// cron line must not hang silently.
+/// How long a run without a wait limit waits for the first reply from Redis. A first-time user or a cron job must not
+/// hang silently.
 const FIRST_ANSWER: Duration = Duration::from_secs(10);
 
-/// The same for a run of `--once-per`, if its period is not shorter.
+/// Replaces [`FIRST_ANSWER`] with `--once-per`, capped at the period.
 const TICK_ANSWER: Duration = Duration::from_secs(300);
 
 /// Even the shortest wait gives a healthy Redis this long to answer.
 const SHORTEST_TRY: Duration = Duration::from_millis(100);
 
-/// How long clean-up may take once the caller wants to leave. What is sent by then reaches Redis, answer or
-/// not.
-const LEAVE: Duration = Duration::from_millis(250);
+/// Timeout of the clean-up after giving up. Requests sent by then reach Redis even if we do not wait for the reply.
+const CLEANUP_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Runs that have asked at once, and have each got some of the nodes, ask again after a time drawn from zero to
-/// this and three times the round. From zero: whoever is first then has all nodes before the next one asks.
-const LOTS: Duration = Duration::from_millis(10);
+/// After a split vote, each run retries after a random delay between zero and this plus three round trips. The range
+/// starts at zero so that the first run can get all nodes before the next one retries.
+const SPLIT_DELAY: Duration = Duration::from_millis(10);
 
-/// Until one try (`-n`) gives up on a lock that no run has on a majority.
-const SPLIT: Duration = Duration::from_secs(2);
+/// How long a non-blocking run (`-n`) retries after split votes.
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After an attempt has failed, nodes that have not answered yet have this long to say why, or twice as long as it took the
-/// others.
-const FOR_THE_OTHERS: Duration = Duration::from_millis(5);
+/// After a failed attempt, how long to wait for the remaining replies: this, or twice the time the attempt has taken if
+/// that is longer.
+const SLOW_NODES_TIMEOUT: Duration = Duration::from_millis(5);
 
-/// An attempt to take the lock whose first request is on its way.
+/// An acquisition in progress, whose first request has been started.
 pub struct Acquisition<'a> {
     nodes: &'a mut Nodes,
     options: &'a LockOptions,
-    /// Hears of each token before it is sent to anybody.
+    /// Called with each new token before it is sent to Redis.
     announce: &'a dyn Fn(Token),
     started: BootTime,
     limit: BootTime,
-    /// The slot that is asked for, and how many others have not been asked since the last wait.
+    /// The index of the current slot. `untried` counts the other slots not tried since the last wait.
     slot: usize,
     untried: usize,
     round: Round<Acquire<'a>>,
-    /// What the present attempt sets.
+    /// The value that the current attempt stores.
     value: LockValue,
-    asked_at: BootTime,
-    /// It may have set the key somewhere.
+    sent_at: BootTime,
+    /// The current attempt may have set the key on some node.
     may_hold: bool,
-    /// Earlier attempts that were taken back without our hearing whether that was carried out.
+    /// Earlier attempts whose undo not all nodes have confirmed.
     unconfirmed: Vec<LockValue>,
-    /// None of the outer runs holds this lock: it is taken like any other.
-    on_our_own: bool,
-    /// Redis has said something since we began.
+    /// The attempt may take a free lock. If false, it may only join an outer run.
+    may_take: bool,
+    /// At least one node has replied without an error.
     answered: bool,
-    /// What the try before this one came to.
+    /// Why the previous attempt failed.
     last_seen: Option<NotAcquired>,
-    /// Of the slots that were asked for since the last wait, the one whose lease ends first.
+    /// Of the busy slots tried since the last wait, the one that expires first.
     soonest: Option<Busy>,
     outage: Backoff,
     waiter: Waiter,
 }
 
 impl<'a> Acquisition<'a> {
-    /// Sends the first request. Neither waits nor starts a thread. `announce` hears of each token before it is sent to
-    /// anybody.
+    /// Sends the first request without blocking or starting a thread. Calls `announce` with each token before sending
+    /// it.
     pub fn begin(nodes: &'a mut Nodes, options: &'a LockOptions, announce: &'a dyn Fn(Token)) -> Self {
         let started = BootTime::now();
         let limit = match options.wait_limit {
             WaitLimit::Limit(limit) => started + limit,
             WaitLimit::Once | WaitLimit::Forever => BootTime::NEVER,
         };
-        // One node joins or takes the lock in one step. Of several, some may have forgotten the outer runs:
-        // the others are asked for them first.
-        let on_our_own = nodes.count() == 1 || options.outer_runs.is_empty();
+        // With one node, a single request joins or takes the lock. With several, some nodes may have lost an outer
+        // run's lock, so the first attempt only tries to join.
+        let may_take = nodes.count() == 1 || options.outer_runs.is_empty();
         let value = options.holder.new_attempt(SystemTime::now());
         announce(value.token());
         let slot = options.first_slot;
-        let request = request(options, slot, &value, on_our_own);
+        let request = request(options, slot, &value, may_take);
         let round = nodes.begin(request, limit.max(started + SHORTEST_TRY));
         Self {
             nodes,
@@ -100,10 +99,10 @@ impl<'a> Acquisition<'a> {
             untried: options.slots.len() - 1,
             round,
             value,
-            asked_at: started,
+            sent_at: started,
             may_hold: true,
             unconfirmed: Vec::new(),
-            on_our_own,
+            may_take,
             answered: false,
             last_seen: None,
             soonest: None,
@@ -112,7 +111,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Takes the lock. `report` hears of every answer that makes us wait, and says whether to go on.
+    /// Takes the lock. Calls `report` before each wait, and gives up if it returns false.
     pub fn finish(
         mut self,
         interrupt: &mut dyn Interrupt,
@@ -130,17 +129,17 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// What comes of the present attempt; `None`: the next one, for which this has waited as long as it should.
+    /// Completes the current attempt. Returns `None` if the caller should retry now; any wait has already happened.
     fn conclude(
         &mut self,
         interrupt: &mut dyn Interrupt,
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<Option<Held>, NotAcquired> {
-        self.hear(interrupt)?;
+        self.receive(interrupt)?;
         if self.nodes.must_unite() {
             self.nodes.unite(interrupt)?;
             self.undo(self.started, interrupt)?;
-            self.on_our_own |= self.nodes.count() == 1;
+            self.may_take |= self.nodes.count() == 1;
             return Ok(None);
         }
         let answers = std::mem::take(&mut self.round.answers);
@@ -149,26 +148,28 @@ impl<'a> Acquisition<'a> {
         let attempt = Attempt {
             value: &self.value,
             unconfirmed: &self.unconfirmed,
-            on_our_own: self.on_our_own,
+            may_take: self.may_take,
             outer_runs: &self.options.outer_runs,
             key: self.options.key(),
         };
         match attempt.judge(answers) {
             Verdict::Won(won) => return self.hold(won, interrupt, report),
-            Verdict::Busy(busy, place) => self.after_busy(busy, place, interrupt, report)?,
-            Verdict::NotJoined => self.on_our_own = true,
+            Verdict::Busy(busy, index) => self.after_busy(busy, index, interrupt, report)?,
+            Verdict::NotJoined => self.may_take = true,
             Verdict::Split(holder) => self.after_split(holder, interrupt)?,
             Verdict::HeldByUs(at) => {
-                // The present attempt may have got other nodes, and is given back after this.
+                // Release the earlier attempt. `after_split` undoes the current one, which may hold other nodes.
                 let (key, token) = (self.key(), self.unconfirmed[at].token());
                 let release = Release { key, token, undoes: true, records: None };
                 let _ = self.nodes.begin(release, BootTime::NEVER);
                 self.after_split(None, interrupt)?;
             }
-            Verdict::NamedTwice(place) => {
-                self.after_fault(self.nodes.named_twice(place), interrupt, report)?;
+            Verdict::NamedTwice(index) => {
+                self.after_fault(self.nodes.named_twice(index), interrupt, report)?;
             }
-            Verdict::Done(mark, asked) => return Err(NotAcquired::Done(mark, asked)),
+            Verdict::Done(tick_record, requested_at) => {
+                return Err(NotAcquired::Done(tick_record, requested_at));
+            }
             Verdict::Outdated(newest) => return Err(NotAcquired::Outdated(newest)),
             Verdict::Fault(fault) => self.after_fault(fault, interrupt, report)?,
         }
@@ -176,22 +177,22 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Waits for the nodes' answers to the present attempt, until its outcome is certain.
-    fn hear(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
+    fn receive(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         let granted = |answers: &Answers<Grant>| {
-            votes(answers, |_, answer| Some(matches!(answer, Ok(said) if said.reply.is_ours()))).outcome()
+            votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply.is_ours()))).outcome()
         };
         self.nodes
             .finish(&mut self.round, BootTime::NEVER, interrupt, |answers| granted(answers).is_some())?;
         if !self.nodes.must_unite() && granted(&self.round.answers) != Some(true) {
-            // Who has it, and what is wrong: the others have a moment to say so.
+            // Wait briefly for the other nodes: their replies may show the holder or the cause of the failure.
             let now = BootTime::now();
-            let until = now + FOR_THE_OTHERS.max(2 * now.after(self.asked_at));
+            let until = now + SLOW_NODES_TIMEOUT.max(2 * now.after(self.sent_at));
             self.nodes.finish(&mut self.round, until, interrupt, |_| false)?;
         }
         Ok(())
     }
 
-    /// A majority has granted the lock: what is left to do before a job may start.
+    /// Does the last steps after a majority has granted the lock. Returns `None` if the caller should retry.
     fn hold(
         &mut self,
         won: Won,
@@ -199,8 +200,8 @@ impl<'a> Acquisition<'a> {
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<Option<Held>, NotAcquired> {
         let lease = self.options.timing.lease(won.since);
-        let must_settle = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest.is_some();
-        if must_settle && !won.joined {
+        let must_repair = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest.is_some();
+        if must_repair && !won.joined {
             let limit = lease.term_at.min(self.answer_due());
             let (key, value) = (self.key(), &self.value);
             match repair(self.nodes, self.options, key, value, won.fencing, limit, interrupt)? {
@@ -215,9 +216,9 @@ impl<'a> Acquisition<'a> {
                 }
             }
         }
-        // A signal in this very moment: better no job than one that is told to end at once.
+        // Check for a pending signal, to avoid starting a job that would be stopped at once.
         pause(self.started, interrupt)?;
-        // It counts only while enough of its lease is left to run a job in.
+        // The grant counts only if enough of the lease is left to run a job.
         if BootTime::now() >= lease.term_at {
             let late = Fault::late(&self.nodes.describe(), self.options.timing.ttl());
             self.after_fault(late, interrupt, report)?;
@@ -227,7 +228,7 @@ impl<'a> Acquisition<'a> {
         Ok(Some(Held { slot: self.slot, value: self.value.clone(), lease, fencing, joined, ticks }))
     }
 
-    /// There will be no job: sees to it that the lock does not stay.
+    /// Gives up, and releases the lock in case the first request acquired it.
     pub fn abandon(mut self) {
         self.leave();
     }
@@ -235,8 +236,8 @@ impl<'a> Acquisition<'a> {
     fn ask_again(&mut self) {
         self.value = self.options.holder.new_attempt(SystemTime::now());
         (self.announce)(self.value.token());
-        self.asked_at = BootTime::now();
-        let request = request(self.options, self.slot, &self.value, self.on_our_own);
+        self.sent_at = BootTime::now();
+        let request = request(self.options, self.slot, &self.value, self.may_take);
         self.round = self.nodes.begin(request, self.answer_due());
         self.may_hold = true;
     }
@@ -244,7 +245,7 @@ impl<'a> Acquisition<'a> {
     fn after_busy(
         &mut self,
         busy: Busy,
-        place: usize,
+        index: usize,
         interrupt: &mut dyn Interrupt,
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<(), NotAcquired> {
@@ -267,7 +268,7 @@ impl<'a> Acquisition<'a> {
         }
         self.last_seen = Some(NotAcquired::Busy(busy.clone()));
         let polled = self.waiter.polls;
-        let (slots, behind) = (&self.options.slots, (&busy, place));
+        let (slots, behind) = (&self.options.slots, (&busy, index));
         self.slot = self.waiter.wait(self.nodes, slots, self.slot, behind, self.limit, interrupt)?;
         if self.waiter.polls && !polled && !self.waiter.has_no_blpop {
             report(Progress::CannotBeWoken);
@@ -283,13 +284,13 @@ impl<'a> Acquisition<'a> {
     ) -> Result<(), NotAcquired> {
         let now = BootTime::now();
         if self.options.wait_limit == WaitLimit::Once {
-            self.limit = self.started + SPLIT;
+            self.limit = self.started + SPLIT_TIMEOUT;
         }
         if now >= self.limit {
             let disagree = || Fault::split(&self.nodes.describe(), self.options.key());
             return Err(holder.map_or_else(|| NotAcquired::Fault(disagree()), NotAcquired::Busy));
         }
-        let until = self.limit.min(now + up_to(LOTS + 3 * now.after(self.asked_at)));
+        let until = self.limit.min(now + up_to(SPLIT_DELAY + 3 * now.after(self.sent_at)));
         self.undo(until, interrupt)?;
         Ok(pause(until, interrupt)?)
     }
@@ -307,20 +308,20 @@ impl<'a> Acquisition<'a> {
                 || self.options.newest.is_some() && refused(SideKey::Newest);
             return left_out.and(if needed { Err(fault) } else { Ok(()) }).map_err(NotAcquired::Fault);
         }
-        let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.patience_ends();
+        let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.retry_deadline();
         if over || !fault.kind.is_temporary() || !report(Progress::Unavailable(&fault)) {
-            // The last try of a wait may have had no time for its answer.
+            // The last attempt may have timed out only because the wait limit was near, so report the previous result.
             let seen = self.last_seen.take().filter(|_| fault.kind == FaultKind::NoAnswer);
             return Err(seen.unwrap_or(NotAcquired::Fault(fault)));
         }
         self.last_seen = Some(NotAcquired::Fault(fault));
-        let until = self.patience_ends().min(BootTime::now() + self.outage.pause());
+        let until = self.retry_deadline().min(BootTime::now() + self.outage.pause());
         self.undo(until, interrupt)?;
         Ok(pause(until, interrupt)?)
     }
 
-    /// Gives the lock back wherever the present attempt may have got it, and hears the answers until `until`.
-    /// Whatever is asked next comes behind it.
+    /// Releases the lock if the current attempt may have set it, and waits for replies until `until`. Later requests
+    /// are queued after this release.
     fn undo(&mut self, until: BootTime, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         if !std::mem::take(&mut self.may_hold) {
             return Ok(());
@@ -335,17 +336,17 @@ impl<'a> Acquisition<'a> {
         Ok(())
     }
 
-    /// Leaves nothing behind: neither the lock nor a wake-up that may have come to us.
+    /// Undoes the current attempt, and passes on any wake-up that we may have consumed.
     fn leave(&mut self) {
-        let limit = BootTime::now() + LEAVE;
+        let limit = BootTime::now() + CLEANUP_TIMEOUT;
         let _ = self.undo(limit, &mut Never);
         self.nodes.linger(&mut Never);
         self.waiter.leave(self.nodes, self.key(), limit);
     }
 
-    fn patience_ends(&self) -> BootTime {
+    fn retry_deadline(&self) -> BootTime {
         let first_answer = match (self.options.once_per, self.options.wait_limit) {
-            // A tick is worth more patience, but the next one will come.
+            // Wait longer so as not to miss the tick, but not beyond the next one.
             (Some(period), _) => period.length().min(TICK_ANSWER),
             (None, WaitLimit::Forever) => FIRST_ANSWER,
             (None, _) => return self.limit,
@@ -353,9 +354,9 @@ impl<'a> Acquisition<'a> {
         if self.answered { self.limit } else { self.limit.min(self.started + first_answer) }
     }
 
-    /// When what is asked now has to be answered.
+    /// The deadline for a request sent now.
     fn answer_due(&self) -> BootTime {
-        self.patience_ends().max(BootTime::now() + SHORTEST_TRY)
+        self.retry_deadline().max(BootTime::now() + SHORTEST_TRY)
     }
 
     fn key(&self) -> &'a Key {
@@ -368,11 +369,11 @@ fn ends_in(busy: &Busy) -> Duration {
     busy.expires_in.unwrap_or(Duration::MAX)
 }
 
-fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, on_our_own: bool) -> Acquire<'a> {
+fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, may_take: bool) -> Acquire<'a> {
     Acquire {
         key: &options.slots[slot],
         token: value.token(),
-        value: on_our_own.then(|| value.clone()),
+        value: may_take.then(|| value.clone()),
         ttl: options.timing.ttl(),
         outer_runs: &options.outer_runs,
         once_per: options.once_per.map(|period| (period, since_start())),

@@ -5,41 +5,37 @@ use crate::lease::{Key, LockValue, Newest, OuterRuns, Schedule, Tick, TickRecord
 use crate::lock::round::fault_of;
 use crate::node::{Answer, Answers, Busy, Fault, Grant};
 
-/// One attempt to take the lock.
 pub(super) struct Attempt<'a> {
-    /// What it sets at the key.
     pub(super) value: &'a LockValue,
-    /// Earlier attempts that were taken back without an answer. Their value may still stand somewhere.
+    /// Earlier attempts whose undo was not confirmed. Some nodes may still store their values.
     pub(super) unconfirmed: &'a [LockValue],
     /// No outer run is known to hold the lock, so it may be taken.
-    pub(super) on_our_own: bool,
-    /// The outer runs, of which one may share the lock with this one.
+    pub(super) may_take: bool,
     pub(super) outer_runs: &'a OuterRuns,
     /// For messages.
     pub(super) key: &'a Key,
 }
 
-/// What an attempt came to.
 #[derive(Debug)]
 pub(super) enum Verdict {
     /// A majority has granted it.
     Won(Won),
-    /// One other run has it, on a majority of the nodes. Also names one of these.
+    /// Another run holds a majority. Includes the index of one of its nodes.
     Busy(Busy, usize),
-    /// No outer run has it: it may be taken.
+    /// No outer run holds the lock, so the next attempt may take it.
     NotJoined,
-    /// No run has a majority: several have asked at once, or one is just leaving. Where most nodes are taken, names one
-    /// of those who have them.
+    /// No run has a majority: several tried at once, or one is releasing. Includes one of the holders if too many nodes
+    /// are taken for us to win.
     Split(Option<Busy>),
-    /// An earlier attempt of ours, by this place among the doubtful, still holds nodes: no other run has the lock.
+    /// An earlier attempt of ours, at this index in `unconfirmed`, still holds some nodes.
     HeldByUs(usize),
-    /// This node has our value already: it was asked twice, under two names.
+    /// The node at this index already has our value, so it is configured twice under different names.
     NamedTwice(usize),
-    /// The run of this tick has been completed; and when this one was asked for.
+    /// This tick has already been completed. Includes the request time of our run.
     Done(Box<TickRecord>, u64),
     /// This newer run has been started.
     Outdated(Box<Newest>),
-    /// A majority cannot be had.
+    /// Too many nodes failed for a majority.
     Fault(Fault),
 }
 
@@ -58,20 +54,19 @@ pub(super) struct Won {
 pub(super) fn may_hold(answers: &Answers<Grant>) -> bool {
     answers.iter().any(|answer| match answer {
         None => true,
-        Some(Ok(said)) => said.reply.is_ours(),
+        Some(Ok(answer)) => answer.reply.is_ours(),
         Some(Err(fault)) => fault.maybe_done,
     })
 }
 
 impl Attempt<'_> {
-    /// Judges the answers of all nodes.
     pub(super) fn judge(&self, answers: Answers<Grant>) -> Verdict {
         let (nodes, majority) = (answers.len(), Votes::majority(answers.len()));
         let mut won = Won { since: BootTime::NEVER, fencing: None, joined: false, ticks: vec![None; nodes] };
         let (mut granted, mut busy, mut faults) = (0, Vec::new(), Vec::new());
-        for (place, answer) in answers.into_iter().enumerate() {
+        for (index, answer) in answers.into_iter().enumerate() {
             let Answer { reply, sent_at } = match answer {
-                Some(Ok(said)) => said,
+                Some(Ok(answer)) => answer,
                 Some(Err(fault)) => {
                     faults.push(fault);
                     continue;
@@ -81,19 +76,20 @@ impl Attempt<'_> {
             match reply {
                 Grant::Taken { fencing, tick } => {
                     won.fencing = won.fencing.max(fencing);
-                    won.ticks[place] = tick;
+                    won.ticks[index] = tick;
                 }
                 Grant::Joined(outer) => {
                     won.fencing = won.fencing.max(self.outer_runs.fencing(outer));
                     won.joined = true;
                 }
                 Grant::Busy(holder) => {
-                    busy.push((holder, place));
+                    busy.push((holder, index));
                     continue;
                 }
                 Grant::Free => continue,
-                // One node that knows is enough: whoever completed the run has told a majority.
-                Grant::Done(mark, asked) => return Verdict::Done(mark, asked),
+                // One such reply is enough: the record was written to a majority, which may share only one node with
+                // ours.
+                Grant::Done(tick_record, requested_at) => return Verdict::Done(tick_record, requested_at),
                 Grant::Outdated(newest) => return Verdict::Outdated(newest),
             }
             (granted, won.since) = (granted + 1, won.since.min(sent_at));
@@ -102,23 +98,23 @@ impl Attempt<'_> {
             return Verdict::Won(won);
         }
         let held_by = |value: &LockValue| busy.iter().find(|(holder, _)| holder.value == value.text());
-        if let Some((_, place)) = held_by(self.value).filter(|_| nodes > 1) {
-            return Verdict::NamedTwice(*place);
+        if let Some((_, index)) = held_by(self.value).filter(|_| nodes > 1) {
+            return Verdict::NamedTwice(*index);
         }
         if let Some(at) = self.unconfirmed.iter().position(|value| held_by(value).is_some()) {
             return Verdict::HeldByUs(at);
         }
         let same = |one: &Busy| busy.iter().filter(|(holder, _)| holder.value == one.value).count();
         if let Some(at) = busy.iter().position(|(holder, _)| same(holder) >= majority) {
-            let (holder, place) = busy.swap_remove(at);
-            return Verdict::Busy(holder, place);
+            let (holder, index) = busy.swap_remove(at);
+            return Verdict::Busy(holder, index);
         }
         if faults.len() > nodes - majority {
             let fact =
                 format!("only {granted} of {nodes} nodes granted lock {}, {majority} needed", self.key);
             return Verdict::Fault(fault_of(&fact, nodes, faults));
         }
-        if !self.on_our_own && granted == 0 {
+        if !self.may_take && granted == 0 {
             return Verdict::NotJoined;
         }
         let most_are_taken = busy.len() > nodes - majority;
@@ -134,9 +130,9 @@ mod tests {
     use crate::node::{Answer, Busy, Fault, Grant};
     use std::time::SystemTime;
 
-    /// What a node says: `t` taken, `j` joined, `f` free, `.` nothing, `!` a fault, `?` a fault after which the key may be
-    /// set; `a`, `b` held by another run, `o` by our own attempt, `d` by an earlier one.
-    fn verdict(answers: &str, on_our_own: bool) -> String {
+    /// `answers` has one character per node: `t` taken, `j` joined, `f` free, `.` no reply, `!` a fault, `?` a fault
+    /// after which the key may be set; `a`, `b` held by another run, `o` by our own attempt, `d` by an earlier one.
+    fn verdict(answers: &str, may_take: bool) -> String {
         let attempt = || Holder::new("u", "h", 1, "p", None).new_attempt(SystemTime::UNIX_EPOCH);
         let [ours, earlier, a, b] = [attempt(), attempt(), attempt(), attempt()];
         let busy = |value: &LockValue| {
@@ -168,30 +164,25 @@ mod tests {
         let holds = if may_hold(&answers) { ", may hold" } else { "" };
         let key = Key::new(b"job".to_vec()).unwrap();
         let unconfirmed = [earlier.clone()];
-        let attempt = Attempt {
-            value: &ours,
-            unconfirmed: &unconfirmed,
-            on_our_own,
-            outer_runs: &outer_runs,
-            key: &key,
-        };
+        let attempt =
+            Attempt { value: &ours, unconfirmed: &unconfirmed, may_take, outer_runs: &outer_runs, key: &key };
         let verdict = match attempt.judge(answers) {
             Verdict::Won(won) => {
                 let joined = if won.joined { " joined" } else { "" };
                 format!("won{joined} since {} fencing {:?}", won.since.nanos(), won.fencing)
             }
-            Verdict::Busy(busy, place) => format!("busy {} at {place}", busy.value == a.text()),
+            Verdict::Busy(busy, index) => format!("busy {} at {index}", busy.value == a.text()),
             Verdict::Split(holder) => format!("split {}", holder.is_some()),
             Verdict::Fault(fault) => fault.text.split(';').next().unwrap().to_owned(),
             Verdict::HeldByUs(at) => format!("held by us {at}"),
-            Verdict::NamedTwice(place) => format!("named twice {place}"),
+            Verdict::NamedTwice(index) => format!("named twice {index}"),
             other => format!("{other:?}"),
         };
         format!("{verdict}{holds}")
     }
 
     #[test]
-    fn a_majority_decides_and_what_is_left_says_why_there_is_none() {
+    fn the_verdict_is_a_win_or_the_reason_for_no_majority() {
         for (answers, expected) in [
             ("t", "won since 10 fencing Some(0), may hold"),
             ("a", "busy true at 0"),
@@ -211,7 +202,7 @@ mod tests {
         ] {
             assert_eq!(verdict(answers, true), expected, "{answers}");
         }
-        // An outer run that some nodes have forgotten is looked for first.
+        // Attempts that may only join an outer run.
         assert_eq!(verdict("fff", false), "NotJoined");
         assert_eq!(verdict("jff", false), "split false, may hold");
     }

@@ -2,7 +2,7 @@
 
 use super::inspect::{Busy, is_a_lock};
 use super::script::{
-    ACQUIRE, EXTEND, KeyNames, RELEASE, SETTLE, eval, json, letters, millis, of_these, tokens,
+    ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, eval, json, letters, millis, of_these, tokens,
 };
 use super::{Request, TO_HOLD, left, text};
 use crate::lease::{
@@ -13,18 +13,16 @@ use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// Takes the lock if it is free, or joins a run that this one was started by.
+/// Takes the lock if it is free, or joins an outer run that holds it.
 pub struct Acquire<'a> {
     pub key: &'a Key,
     /// New for each attempt.
     pub token: Token,
-    /// What is to stand there; `None`: only join, and leave a free lock free.
+    /// The value to store. With `None` the request only joins, and never takes a free lock.
     pub value: Option<LockValue>,
-    /// How long Redis is to keep it.
     pub ttl: Duration,
-    /// The runs that this one is inside of.
     pub outer_runs: &'a OuterRuns,
-    /// With `--once-per`: the period, and for how long this run has been asked for.
+    /// With `--once-per`: the period, and the time since this process started.
     pub once_per: Option<(Period, Duration)>,
     /// With `--newest`: the run's number.
     pub newest: Option<u64>,
@@ -53,12 +51,12 @@ impl Request for Acquire<'_> {
     fn read(&self, reply: Value) -> Result<Grant, Fault> {
         let Value::Array(parts) = reply else { return Err(Fault::unexpected()) };
         match parts.as_slice() {
-            [Value::Int(1), fencing, asked, mark] => {
-                let before = serde_json::from_str::<TickRecord>(&text(mark)?).ok();
+            [Value::Int(1), fencing, requested_at, tick_record] => {
+                let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
                 let tick = |(period, _): (Period, _)| {
-                    let (asked, before) = (text(asked).ok()?.parse().ok()?, before.as_ref());
-                    let tick = period.tick(asked, before.map(|mark| &mark.tick));
-                    Some((tick, Schedule::after(before, period, asked)))
+                    let (requested_at, before) = (text(requested_at).ok()?.parse().ok()?, before.as_ref());
+                    let tick = period.tick(requested_at, before.map(|tick_record| &tick_record.tick));
+                    Some((tick, Schedule::after(before, period, requested_at)))
                 };
                 Ok(Grant::Taken { fencing: text(fencing)?.parse().ok(), tick: self.once_per.and_then(tick) })
             }
@@ -75,11 +73,12 @@ impl Request for Acquire<'_> {
             [Value::Int(3), Value::Int(0)] => Err(Fault::foreign_side_key(self.key, SideKey::Fence)),
             [Value::Int(3), Value::Int(1)] => Err(Fault::foreign_side_key(self.key, SideKey::Tick)),
             [Value::Int(3), _] => Err(Fault::foreign_side_key(self.key, SideKey::Newest)),
-            [Value::Int(5), Value::BulkString(mark), Value::Int(asked)] => match serde_json::from_slice(mark)
-            {
-                Ok(mark) => Ok(Grant::Done(Box::new(mark), asked.unsigned_abs())),
-                Err(_) => Err(Fault::foreign_side_key(self.key, SideKey::Tick)),
-            },
+            [Value::Int(5), Value::BulkString(tick_record), Value::Int(requested_at)] => {
+                match serde_json::from_slice(tick_record) {
+                    Ok(tick_record) => Ok(Grant::Done(Box::new(tick_record), requested_at.unsigned_abs())),
+                    Err(_) => Err(Fault::foreign_side_key(self.key, SideKey::Tick)),
+                }
+            }
             [Value::Int(4)] => Ok(Grant::Free),
             [Value::Int(6), Value::BulkString(newest)] => match serde_json::from_slice(newest) {
                 Ok(newest) => Ok(Grant::Outdated(Box::new(newest))),
@@ -102,42 +101,38 @@ impl Request for Acquire<'_> {
     }
 }
 
-/// What an attempt to take the lock came to.
 #[derive(Debug)]
 pub enum Grant {
     /// It was free and is ours.
     Taken {
-        /// Unless that was turned off.
+        /// `None` if fencing tokens are turned off.
         fencing: Option<u64>,
-        /// With `--once-per`: what this run leaves on this node if it is completed.
+        /// With `--once-per`: the tick and schedule to store on this node when the run completes.
         tick: Option<(Tick, Schedule)>,
     },
-    /// The run with this token has it, and shares it with us.
+    /// The outer run with this token shares the lock with us.
     Joined(Token),
     Busy(Busy),
-    /// It is free, and was to stay so.
+    /// The lock is free, but the request was only to join.
     Free,
-    /// The run of this tick has been completed. Also holds when this one was asked for, by the node's clock.
+    /// This tick has already been completed. Includes the request time of our run, by the node's clock.
     Done(Box<TickRecord>, u64),
     /// This newer run has been started.
     Outdated(Box<Newest>),
 }
 
 impl Grant {
-    /// Whether the lock is ours now.
     pub const fn is_ours(&self) -> bool {
         matches!(self, Self::Taken { .. } | Self::Joined(_))
     }
 }
 
-/// Lengthens the lease.
 pub struct Extend<'a> {
     pub key: &'a Key,
-    /// Ours at that lock.
     pub token: Token,
-    /// How long Redis is to keep it from now on, at least.
+    /// The new TTL. A longer remaining TTL is kept.
     pub ttl: Duration,
-    /// The runs that this one is inside of. Where one of them has restored the lock alone, we join it again.
+    /// If one of these runs has restored the lock without our token, we join it again.
     pub outer_runs: &'a OuterRuns,
 }
 
@@ -173,27 +168,23 @@ impl Request for Extend<'_> {
     }
 }
 
-/// Whose a lock is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ownership {
     /// Another run has it, or it is free.
     NotOurs,
-    /// Ours.
     Ours,
-    /// Ours and that of an outer run.
+    /// Shared with an outer run.
     Shared,
     /// Ours, and `redlock-run stop` has asked for the end of our job.
     ToStop,
 }
 
-/// For a lock that a majority of the nodes has granted: sets it on those that have forgotten it, and tells them
-/// the fencing token.
+/// After a majority has granted the lock, sets it on nodes that lack it and raises their fencing counters.
 pub struct Repair<'a> {
     pub key: &'a Key,
     pub value: &'a LockValue,
-    /// How long Redis is to keep it.
     pub ttl: Duration,
-    /// The largest that any of them has given.
+    /// The largest fencing token that any node issued.
     pub fencing: Option<u64>,
     /// With `--newest`: this run.
     pub newest: Option<&'a Newest>,
@@ -206,7 +197,7 @@ impl Request for Repair<'_> {
         let fence = self.fencing.map(|_| SideKey::Fence);
         let newest = self.newest.map(|_| SideKey::Newest);
         let side_keys = of_these(fence.into_iter().chain(newest).collect(), names);
-        let mut cmd = eval(SETTLE, self.key, &side_keys, names);
+        let mut cmd = eval(REPAIR, self.key, &side_keys, names);
         cmd.arg(self.value.token().to_string()).arg(letters(&side_keys)).arg(millis(self.ttl));
         cmd.arg(self.value.text()).arg(self.fencing.unwrap_or_default());
         if let Some(newest) = self.newest {
@@ -232,38 +223,35 @@ impl Request for Repair<'_> {
         Effect::Sets
     }
 
-    /// Else an older run could follow a failover.
-    fn must_be_replicated(&self, settled: &Repaired) -> bool {
-        self.newest.is_some() && *settled != Repaired::NotOurs
+    /// If a failover lost the `--newest` number, an older run could start after this one.
+    fn must_be_replicated(&self, repaired: &Repaired) -> bool {
+        self.newest.is_some() && *repaired != Repaired::NotOurs
     }
 }
 
-/// What became of a lock on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repaired {
-    /// It was there.
+    /// The node already had our lock.
     Held,
-    /// It is there now.
+    /// The key was absent and has been set.
     Restored,
-    /// Another has it.
+    /// The key has another holder.
     NotOurs,
 }
 
-/// Gives the lock back. Answered with whether it was ours.
+/// Releases the lock. The reply says whether it was ours.
 pub struct Release<'a> {
     pub key: &'a Key,
-    /// Ours at that lock.
     pub token: Token,
-    /// It takes back an attempt that may or may not have succeeded, and wakes nobody.
+    /// True when undoing an attempt, which may or may not have set the key. No waiter is woken.
     pub undoes: bool,
-    /// What the run leaves.
     pub records: Option<&'a RunRecords>,
 }
 
 impl Request for Release<'_> {
     type Reply = bool;
 
-    fn pack(&self, place: usize, names: &KeyNames) -> Cmd {
+    fn pack(&self, index: usize, names: &KeyNames) -> Cmd {
         let mut wanted = if self.undoes { Vec::new() } else { vec![SideKey::Wake] };
         if self.records.is_some() {
             wanted.extend([SideKey::Last, SideKey::Tick, SideKey::Fence, SideKey::Runs]);
@@ -271,16 +259,21 @@ impl Request for Release<'_> {
         let side_keys = of_these(wanted, names);
         let mut cmd = eval(RELEASE, self.key, &side_keys, names);
         cmd.arg(self.token.to_string()).arg(letters(&side_keys));
-        if let Some(RunRecords { record, mark }) = self.records {
+        if let Some(RunRecords { record, tick_record }) = self.records {
             cmd.arg(record.as_ref().map_or_else(|| "killed".to_owned(), json));
-            let tick = mark.as_ref().and_then(|mark| {
-                // A node that has not said when gets the time of another.
-                mark.ticks.get(place).and_then(Option::as_ref).or_else(|| mark.ticks.iter().flatten().next())
+            let tick = tick_record.as_ref().and_then(|tick_record| {
+                // If this node returned no tick at acquisition, use another node's.
+                tick_record
+                    .ticks
+                    .get(index)
+                    .and_then(Option::as_ref)
+                    .or_else(|| tick_record.ticks.iter().flatten().next())
             });
-            match (mark, tick) {
-                (Some(FinishedTick { mark, period, .. }), Some((tick, schedule))) => {
-                    let mark = TickRecord { tick: *tick, schedule: schedule.clone(), ..mark.clone() };
-                    cmd.arg(mark.text()).arg(millis(period.memory()))
+            match (tick_record, tick) {
+                (Some(FinishedTick { tick_record, period, .. }), Some((tick, schedule))) => {
+                    let tick_record =
+                        TickRecord { tick: *tick, schedule: schedule.clone(), ..tick_record.clone() };
+                    cmd.arg(tick_record.text()).arg(millis(period.memory()))
                 }
                 _ => cmd.arg("").arg(0),
             };
@@ -304,35 +297,35 @@ impl Request for Release<'_> {
         Effect::Frees
     }
 
-    /// Else the next master may still show it until the lease ends, or not know that this tick's run was completed.
+    /// Without replication, a new master could keep the lock until it expires, or lack the tick record.
     fn must_be_replicated(&self, released: &bool) -> bool {
-        *released || self.records.is_some_and(|records| records.mark.is_some())
+        *released || self.records.is_some_and(|records| records.tick_record.is_some())
     }
 }
 
-/// What a run leaves in Redis besides a free lock.
+/// The records that a release stores.
 #[derive(Clone, Debug)]
 pub struct RunRecords {
-    /// How it ended; `None`: redlock-run was killed, and nobody else knows more of the run than what stands at the lock.
+    /// `None` if redlock-run was killed: the script then builds the record from the lock's value.
     pub record: Option<Record>,
-    /// That it was this tick's run.
-    pub mark: Option<FinishedTick>,
+    /// Set if the run completed a tick of `--once-per`.
+    pub tick_record: Option<FinishedTick>,
 }
 
 impl RunRecords {
-    /// The same run, once its release has shown that the lock was lost; `None`: that is recorded already.
+    /// The corrected records for a run whose release found the lock lost; `None` if there is nothing to correct.
     pub fn lost(self) -> Option<Self> {
         let record = self.record.filter(|record| record.end != RunEnd::Lost(true))?;
-        Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), mark: None })
+        Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), tick_record: None })
     }
 }
 
-/// The mark of a tick's run, for each node with when that node was asked for it.
+/// The data for the tick record on each node.
 #[derive(Clone, Debug)]
 pub struct FinishedTick {
-    /// As it is stored, but for the time.
-    pub mark: TickRecord,
-    /// By the nodes' own clocks; `None`: that node has not said.
+    /// The record to store, except that its tick and schedule come from `ticks`.
+    pub tick_record: TickRecord,
+    /// One entry per node, by that node's clock; `None` if the node did not grant the lock.
     pub ticks: Vec<Option<(Tick, Schedule)>>,
     pub period: Period,
 }

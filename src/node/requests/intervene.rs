@@ -6,10 +6,10 @@ use crate::lease::{Key, SideKey, Token};
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 
-/// Asks the run that holds the lock to end. Answered with whether it still holds it.
+/// Asks the holder to end its job. The reply says whether `token` still holds the lock.
 pub struct Stop<'a> {
     pub key: &'a Key,
-    /// The run's.
+    /// The holder's token.
     pub token: Token,
 }
 
@@ -17,9 +17,7 @@ impl Request for Stop<'_> {
     type Reply = bool;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let mut cmd = eval(STOP, self.key, &[], names);
-        cmd.arg(self.token.to_string()).arg("");
-        cmd
+        eval(STOP, self.key, &[], names).arg(self.token.to_string()).arg("").take()
     }
 
     fn read(&self, reply: Value) -> Result<bool, Fault> {
@@ -31,10 +29,10 @@ impl Request for Stop<'_> {
     }
 }
 
-/// Takes the lock away from its holder. Answered with whether the same value still stood there.
+/// Deletes the lock if it still has `value`. The reply says whether it was deleted.
 pub struct Force<'a> {
     pub key: &'a Key,
-    /// What [`Inspect`](super::Inspect) has shown.
+    /// The value that [`Inspect`](super::Inspect) returned.
     pub value: &'a [u8],
 }
 

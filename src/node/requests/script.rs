@@ -71,17 +71,17 @@ macro_rules! script {
 
 pub(super) static ACQUIRE: Script = script!("common", "acquire");
 pub(super) static EXTEND: Script = script!("common", "extend");
-pub(super) static SETTLE: Script = script!("common", "repair");
+pub(super) static REPAIR: Script = script!("common", "repair");
 pub(super) static RELEASE: Script = script!("common", "release");
 pub(super) static PASS_ON: Script = script!("common", "pass_on");
 pub(super) static STOP: Script = script!("common", "stop");
 pub(super) static FORCE: Script = script!("common", "force");
-pub(super) static LOOK: Script = script!("common", "inspect");
+pub(super) static INSPECT: Script = script!("common", "inspect");
 pub(super) static PUT_BACK: Script = script!("put_back");
 
 /// Runs a script on the lock and some of its side keys.
 pub(super) fn eval(script: Script, key: &Key, side_keys: &[SideKey], names: &KeyNames) -> Cmd {
-    let only_reads = names.reads_only && script == LOOK;
+    let only_reads = names.reads_only && script == INSPECT;
     // With room for the usual arguments: growing would copy the script.
     let mut cmd = Cmd::with_capacity(16, script.len() + 512);
     cmd.arg(if only_reads { "EVAL_RO" } else { "EVAL" });
@@ -117,7 +117,7 @@ pub(super) fn millis(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{ACQUIRE, EXTEND, KeyNames, LOOK, PASS_ON, RELEASE, SETTLE};
+    use super::{ACQUIRE, EXTEND, INSPECT, KeyNames, PASS_ON, RELEASE, REPAIR};
     use crate::lease::{Holder, Key, OuterRuns};
     use crate::node::requests::{Acquire, Repair, Request};
     use std::time::{Duration, SystemTime};
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn scripts_are_sent_small_and_without_comments() {
         // Redis hashes the whole text with each request: 3 µs for a KiB.
-        for script in [&ACQUIRE, &EXTEND, &SETTLE, &RELEASE, &PASS_ON, &LOOK] {
+        for script in [&ACQUIRE, &EXTEND, &REPAIR, &RELEASE, &PASS_ON, &INSPECT] {
             assert!(script.len() < 4800, "{}", script.len());
             assert!(!String::from_utf8_lossy(script).contains("--"));
         }
