@@ -141,21 +141,28 @@ pub fn no_redis_named() {
 /// Why there is nothing to do for a run of `--once-per` that was asked for at `asked`; `None`: the usual case, which
 /// is only told where `all` is wanted.
 #[must_use]
-pub fn tick_is_done(mark: &TickRecord, asked: u64, period: Period, all: bool) -> Option<String> {
-    let ago = Duration::from_millis(asked.saturating_sub(mark.tick.asked));
-    let program = quote(mark.holder.program.as_bytes());
-    let holder = escape(mark.holder.holder.as_bytes());
+pub fn tick_is_done(
+    tick_record: &TickRecord,
+    requested_at: u64,
+    period: Period,
+    verbose: bool,
+) -> Option<String> {
+    let ago = Duration::from_millis(requested_at.saturating_sub(tick_record.tick.asked));
+    let program = quote(tick_record.holder.program.as_bytes());
+    let holder = escape(tick_record.holder.holder.as_bytes());
     // Two hosts may be a quarter of the period apart. A longer time is worth a look at the clocks.
-    (all || ago > period.length() / 4).then(|| {
+    (verbose || ago > period.length() / 4).then(|| {
         format!("{program} was run by {holder} {} ago, which counts for this tick; nothing to do", show(ago))
     })
 }
 
 /// This tick was run, but by another command: one of the two would never run.
 #[must_use]
-pub fn tick_of_another(key: &Key, program: &str, mark: &TickRecord) -> String {
-    let (theirs, holder) = (quote(mark.holder.program.as_bytes()), escape(mark.holder.holder.as_bytes()));
-    let difference = if mark.holder.program == program { "with other arguments" } else { "another command" };
+pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> String {
+    let (theirs, holder) =
+        (quote(tick_record.holder.program.as_bytes()), escape(tick_record.holder.holder.as_bytes()));
+    let difference =
+        if tick_record.holder.program == program { "with other arguments" } else { "another command" };
     let (key_text, program) = (escape(key.as_bytes()), escape(program.as_bytes()));
     let fact = format!("lock {key} was run for this tick by {theirs} ({holder}), {difference}");
     let own = format!("redlock-run --once-per … -k OTHER -- redlock-run -k {key_text} -- {program}");

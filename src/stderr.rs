@@ -20,7 +20,7 @@ pub const PREFIX: &str = "redlock-run: ";
 const QUEUE: usize = 64;
 
 /// How long the end of the program waits for a reader of standard error.
-const PATIENCE: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 enum Item {
     /// Lines that stay.
@@ -74,7 +74,7 @@ pub fn flush() {
     }
     let (done, written) = sync_channel(1);
     send(Item::Flush(done));
-    let _ = written.recv_timeout(PATIENCE);
+    let _ = written.recv_timeout(FLUSH_TIMEOUT);
 }
 
 fn send(item: Item) {

@@ -125,7 +125,7 @@ enum Source {
 }
 
 /// The addresses, and what goes with them.
-struct Found {
+struct Servers {
     addresses: Vec<Address>,
     /// With `--sentinel`: the addresses are those of the Sentinels, and this is the name of the master, and what else is
     /// known of it.
@@ -157,13 +157,13 @@ fn named(args: &ServerArgs, files: &mut Files) -> Result<(Vec<Given>, Source, Se
     Ok((vec![Given::by("", DEFAULT_URL.into())], Source::Default, nothing()))
 }
 
-fn addresses(args: &ServerArgs, files: &mut Files) -> Result<Found> {
+fn addresses(args: &ServerArgs, files: &mut Files) -> Result<Servers> {
     let (given, source, settings) = named(args, files)?;
     let wrong = |fact: String| match source {
         Source::Environment => contradiction(fact),
         _ => usage(fact),
     };
-    let mut found = Found { addresses: Vec::new(), master: None, source, settings };
+    let mut found = Servers { addresses: Vec::new(), master: None, source, settings };
     let of_sentinels =
         found.settings.or("--sentinel", args.sentinel.as_deref(), "REDLOCK_RUN_SENTINEL").is_some();
     let port = if of_sentinels { SENTINEL_PORT } else { DEFAULT_PORT };

@@ -28,7 +28,7 @@ pub(super) fn read(
     settings: &Settings,
     files: &mut Files,
 ) -> Result<Option<Tls>> {
-    let said = |option, given: Option<&Path>, name| settings.or(option, given.map(Path::as_os_str), name);
+    let setting = |option, given: Option<&Path>, name| settings.or(option, given.map(Path::as_os_str), name);
     if !is_used {
         let options = [
             ("--cacert", args.cacert.is_some()),
@@ -44,12 +44,12 @@ pub(super) fn read(
             None => Ok(None),
         };
     }
-    let authorities = match said("--cacert", args.cacert.as_deref(), "REDLOCK_RUN_CACERT") {
+    let authorities = match setting("--cacert", args.cacert.as_deref(), "REDLOCK_RUN_CACERT") {
         Some(file) => certificates(&file, files)?,
         None => system(files)?,
     };
-    let cert = said("--cert", args.cert.as_deref(), "REDLOCK_RUN_CERT");
-    let own = match (cert, said("--cert-key", args.cert_key.as_deref(), "REDLOCK_RUN_CERT_KEY")) {
+    let cert = setting("--cert", args.cert.as_deref(), "REDLOCK_RUN_CERT");
+    let own = match (cert, setting("--cert-key", args.cert_key.as_deref(), "REDLOCK_RUN_CERT_KEY")) {
         (None, None) => None,
         (Some(cert), Some(key)) => {
             let read = files.read(Path::new(&key.value)).map_err(pem::Error::Io);

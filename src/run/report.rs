@@ -29,8 +29,8 @@ pub(crate) struct RunReport<'a> {
     /// It is certain that the lock is not ours any more.
     pub(crate) lost: bool,
     /// `redlock-run stop` has asked for the end of the job; and whether the job knows.
-    to_stop: bool,
-    was_stopped: bool,
+    stop_requested: bool,
+    stop_signal_sent: bool,
     /// The lease ran out, and nobody knows who has the lock. The job goes on.
     lapsed: bool,
 }
@@ -44,20 +44,20 @@ impl<'a> RunReport<'a> {
             lease,
             trouble: None,
             lost: false,
-            to_stop: false,
-            was_stopped: false,
+            stop_requested: false,
+            stop_signal_sent: false,
             lapsed: false,
         }
     }
 
     /// Whether the job has to get the signal that `redlock-run stop` has asked for.
     pub(crate) const fn is_to_stop(&self) -> bool {
-        self.to_stop && !self.was_stopped && !self.lost
+        self.stop_requested && !self.stop_signal_sent && !self.lost
     }
 
     /// The job has got that signal.
     pub(crate) fn tell_stopped(&mut self) {
-        self.was_stopped = true;
+        self.stop_signal_sent = true;
         let (program, key) = (self.program(), self.config.options.key());
         say(&format!("asked {program} to end, as redlock-run stop {key} wants"));
     }
@@ -82,7 +82,7 @@ impl<'a> RunReport<'a> {
                 self.lapsed = true;
                 self.tell_expired("");
             }
-            LeaseEvent::ToStop => self.to_stop = true,
+            LeaseEvent::ToStop => self.stop_requested = true,
             LeaseEvent::Lost => self.lost = true,
             LeaseEvent::NewOwner(found) => {
                 let what = match found {

@@ -152,7 +152,9 @@ impl<'a> Waiting<'a> {
         outcome.inspect(|held| self.tell_acquired(held)).map_err(|why| match why {
             NotAcquired::Interrupted => signal.map_or(ExitStatus::Bug.into(), Ending::Signal),
             NotAcquired::Busy(busy) => self.tell_busy(&busy),
-            NotAcquired::Done(mark, asked) => tell_done(self.config, &mark, asked),
+            NotAcquired::Done(tick_record, requested_at) => {
+                tell_done(self.config, &tick_record, requested_at)
+            }
             NotAcquired::Outdated(newest) => tell_outdated(self.config, &newest),
             NotAcquired::Fault(fault) => self.give_up(&fault),
         })
@@ -237,18 +239,19 @@ fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
 }
 
 /// Another run has done the work of this tick. `asked`: when this one was asked for.
-fn tell_done(config: &RunConfig, mark: &TickRecord, asked: u64) -> Ending {
+fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) -> Ending {
     let Some(period) = config.options.once_per else { return ExitStatus::Bug.into() };
-    let (ours, theirs) = (&config.options.holder, &mark.holder);
-    let differs = mark.command != config.command_number;
+    let (ours, theirs) = (&config.options.holder, &tick_record.holder);
+    let differs = tick_record.command != config.command_number;
     // On another host the same program with other arguments is the same crontab line: it has $(hostname) in it, or is just
     // being changed. On this host it is another line, which would never run.
     if differs && (ours.program != theirs.program || ours.host() == theirs.host()) {
-        say(&tick_of_another(config.options.key(), &ours.program, mark));
+        say(&tick_of_another(config.options.key(), &ours.program, tick_record));
         return ExitStatus::Config.into();
     }
-    let all = config.verbosity == Verbosity::Verbose;
-    if let Some(text) = tick_is_done(mark, asked, period, all).filter(|_| config.verbosity > Verbosity::Quiet)
+    let verbose = config.verbosity == Verbosity::Verbose;
+    if let Some(text) = tick_is_done(tick_record, requested_at, period, verbose)
+        .filter(|_| config.verbosity > Verbosity::Quiet)
     {
         say(&text);
         if differs {

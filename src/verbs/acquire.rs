@@ -1,6 +1,6 @@
 //! `acquire`: locks across the steps of a script or a CI job, where no one process lasts as long as they do.
 
-use super::names::{Found, find, read};
+use super::names::{Matches, find, read};
 use super::signals::UntilSignal;
 use super::stdout::write;
 use crate::cli::AcquireArgs;
@@ -27,7 +27,7 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
     let (mut nodes, default_url) = config::nodes(&args.server)?;
     let mut signals = UntilSignal::new()?;
     let keys = match find(&mut nodes, &names, &mut signals) {
-        Ok(Ok(Found { without_any: Some(pattern), .. })) => {
+        Ok(Ok(Matches { unmatched: Some(pattern), .. })) => {
             let fact = format!("no lock is like {}", quote(pattern));
             return Err(usage(fact).hint("redlock-run status lists those that there are").into());
         }

@@ -44,11 +44,11 @@ impl Names {
 }
 
 /// What the names have found.
-pub(super) struct Found<'a> {
+pub(super) struct Matches<'a> {
     /// In the order of their names.
     pub(super) keys: Vec<Key>,
     /// A pattern that no lock is like.
-    pub(super) without_any: Option<&'a [u8]>,
+    pub(super) unmatched: Option<&'a [u8]>,
 }
 
 /// Looks the patterns up.
@@ -56,14 +56,14 @@ pub(super) fn find<'a>(
     nodes: &mut Nodes,
     names: &'a Names,
     interrupt: &mut dyn Interrupt,
-) -> Result<Result<Found<'a>, Fault>, Interrupted> {
-    let (mut keys, mut without_any) = (names.keys.clone(), None);
+) -> Result<Result<Matches<'a>, Fault>, Interrupted> {
+    let (mut keys, mut unmatched) = (names.keys.clone(), None);
     for pattern in &names.patterns {
         match list(nodes, pattern, interrupt)? {
-            Ok(found) if found.is_empty() => without_any = Some(pattern.as_slice()),
+            Ok(found) if found.is_empty() => unmatched = Some(pattern.as_slice()),
             Ok(found) => keys.extend(found),
             Err(fault) => return Ok(Err(fault)),
         }
     }
-    Ok(Ok(Found { keys: keys.into_iter().collect(), without_any }))
+    Ok(Ok(Matches { keys: keys.into_iter().collect(), unmatched }))
 }

@@ -16,7 +16,7 @@ use std::io::{BufRead, IsTerminal};
 use std::time::Duration;
 
 /// How long `release` tries to reach Redis: unlike that of a run, this lock may last for hours.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// Releases a lock by its token, or with `--force` whoever has it.
 pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
@@ -47,7 +47,7 @@ fn release_ours(
         Ok(Err(fault)) => return messages::gave_up(&fault, default_url),
         Err(_) => return signals.ending(),
     };
-    let until = BootTime::now() + PATIENCE;
+    let until = BootTime::now() + RETRY_FOR;
     let (mut released, mut lost) = (0, false);
     for key in &keys {
         match give_back(nodes, key, token, None, until, signals) {
@@ -117,7 +117,7 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
     let mut freed = false;
     for answer in answers.into_iter().flatten() {
         match answer {
-            Ok(said) => freed |= said.reply,
+            Ok(answer) => freed |= answer.reply,
             Err(fault) => return Ok(messages::gave_up(&fault, default_url)),
         }
     }

@@ -29,7 +29,7 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
     let (mut nodes, default_url) = config::nodes(&args.server)?;
     let mut signals = UntilSignal::new()?;
     let began = BootTime::now();
-    let outcome = look(&mut nodes, &key, &mut signals).and_then(|found| match found {
+    let outcome = inspect_lock(&mut nodes, &key, &mut signals).and_then(|found| match found {
         Err(fault) => Ok(messages::gave_up(&fault, default_url)),
         Ok(found) => {
             if default_url {
@@ -49,7 +49,8 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
                     ExitStatus::Busy.into()
                 }
                 Ok(true) => {
-                    let last = look(&mut nodes, &key, &mut signals)?.ok().and_then(|found| found.last);
+                    let last =
+                        inspect_lock(&mut nodes, &key, &mut signals)?.ok().and_then(|found| found.last);
                     let last = last.filter(|last| last.holder.since == holder.since);
                     let how = last.map(|last| format!(": {}", messages::how_it_ended(&last.end)));
                     let after = show(BootTime::now().after(began));
@@ -62,7 +63,7 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
     Ok(outcome.unwrap_or_else(|Interrupted| signals.ending()))
 }
 
-fn look(
+fn inspect_lock(
     nodes: &mut Nodes,
     key: &Key,
     signals: &mut UntilSignal,
@@ -117,7 +118,7 @@ fn wait_for_end(
         let (mut running, mut ended, mut faults) = (0, 0, Vec::new());
         for answer in answers.into_iter().flatten() {
             match answer {
-                Ok(said) if said.reply => running += 1,
+                Ok(answer) if answer.reply => running += 1,
                 Ok(_) => ended += 1,
                 Err(fault) => faults.push(fault),
             }

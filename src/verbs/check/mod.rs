@@ -81,9 +81,9 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
         nodes.unite(&mut Never).expect("nobody interrupts");
     }
     let (mut faults, mut servers) = (Vec::new(), Vec::new());
-    for place in 0..nodes.count() {
-        report.node = nodes.address(place).to_string();
-        match examine(&mut nodes, place, &key, args.key.is_some(), &mut report) {
+    for index in 0..nodes.count() {
+        report.node = nodes.address(index).to_string();
+        match examine(&mut nodes, index, &key, args.key.is_some(), &mut report) {
             Ok(facts) => servers.push(facts.get("run_id").cloned()),
             Err(fault) => faults.push(fault),
         }
@@ -109,25 +109,25 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
 /// Everything about one node. An error keeps it from holding a lock.
 fn examine(
     nodes: &mut Nodes,
-    place: usize,
+    index: usize,
     key: &Key,
-    is_a_jobs: bool,
+    is_job_key: bool,
     report: &mut Report,
 ) -> std::result::Result<Facts, Fault> {
     let began = BootTime::now();
-    let life = whole_life(nodes, place, key);
+    let life = try_lock_cycle(nodes, index, key);
     let took = BootTime::now().after(began);
-    let facts = ask(nodes, place, Info);
+    let facts = ask(nodes, index, Info);
     let waited = match life {
         Ok(waited) => waited,
-        Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && !is_a_jobs => {
+        Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && !is_job_key => {
             let text = format!("{}, which was only a trial's", fault.text);
             report.say(Verdict::CannotTell, "lock", text, "name the key of a job: redlock-run check KEY");
             return Err(fault);
         }
         Err(fault) => {
             let refused = matches!(fault.kind, FaultKind::Denied(Denied::Key | Denied::Command));
-            let hint = if refused { Some(nodes.acl_line(place, key)) } else { fault.hint.clone() };
+            let hint = if refused { Some(nodes.acl_line(index, key)) } else { fault.hint.clone() };
             report.say(Verdict::Fail, "lock", fault.text.clone(), &hint.unwrap_or_default());
             return Err(fault);
         }
@@ -145,21 +145,21 @@ fn examine(
     }
     if let Ok(facts) = &facts {
         server::judge(facts, report);
-        others(nodes, place, facts, report);
+        others(nodes, index, facts, report);
     } else {
         let text = "this user may not ask for INFO: eviction, persistence and replicas are not looked at";
         report.say(Verdict::CannotTell, "server", text, "");
     }
-    server::encryption(nodes.address(place), report);
+    server::encryption(nodes.address(index), report);
     Ok(facts.unwrap_or_default())
 }
 
 /// Servers that may take the place of this one.
-fn others(nodes: &mut Nodes, place: usize, facts: &Facts, report: &mut Report) {
+fn others(nodes: &mut Nodes, index: usize, facts: &Facts, report: &mut Report) {
     if facts.get("cluster_enabled").is_none_or(|enabled| enabled != "1") {
-        server::replicas(nodes.address(place), facts, report);
-        one_server(nodes, place, report);
-    } else if let Ok(cluster) = ask(nodes, place, Members)
+        server::replicas(nodes.address(index), facts, report);
+        one_server(nodes, index, report);
+    } else if let Ok(cluster) = ask(nodes, index, Members)
         && let Some((Endpoint::Tcp(host, port), replicas)) = cluster.weakest()
     {
         server::can_fail_over(&format!("{host}:{port}"), replicas, report);
@@ -167,9 +167,9 @@ fn others(nodes: &mut Nodes, place: usize, facts: &Facts, report: &mut Report) {
 }
 
 /// Each host takes the first address of a name that answers: all must lead to the same server.
-fn one_server(nodes: &Nodes, place: usize, report: &mut Report) {
+fn one_server(nodes: &Nodes, index: usize, report: &mut Report) {
     let mut servers: Vec<(String, String)> = Vec::new();
-    let addresses = nodes.at_each_address(place);
+    let addresses = nodes.at_each_address(index);
     if addresses.len() < 2 {
         return;
     }
@@ -188,15 +188,15 @@ fn one_server(nodes: &Nodes, place: usize, report: &mut Report) {
     }
 }
 
-fn ask<R: Request>(nodes: &mut Nodes, place: usize, request: R) -> std::result::Result<R::Reply, Fault> {
-    nodes.ask_one(place, request, BootTime::now() + TTL, &mut Never).expect("nobody interrupts")
+fn ask<R: Request>(nodes: &mut Nodes, index: usize, request: R) -> std::result::Result<R::Reply, Fault> {
+    nodes.ask_one(index, request, BootTime::now() + TTL, &mut Never).expect("nobody interrupts")
 }
 
 /// Takes a lock that nobody else uses, with all that a run ever does; and removes it. Gives what came of waiting for its
 /// release: a run that cannot be woken asks again.
-fn whole_life(
+fn try_lock_cycle(
     nodes: &mut Nodes,
-    place: usize,
+    index: usize,
     key: &Key,
 ) -> std::result::Result<std::result::Result<(), Fault>, Fault> {
     let name = [key.as_bytes(), b":check:", Token::random().to_string().as_bytes()].concat();
@@ -215,11 +215,11 @@ fn whole_life(
         newest: None,
     };
     let mut waited = Ok(());
-    let outcome = ask(nodes, place, taken).and_then(|grant| {
+    let outcome = ask(nodes, index, taken).and_then(|grant| {
         let Grant::Taken { fencing, tick } = grant else { return Ok(()) };
-        ask(nodes, place, Extend { key: &scratch, token, ttl: TTL, outer_runs: &outer_runs })?;
+        ask(nodes, index, Extend { key: &scratch, token, ttl: TTL, outer_runs: &outer_runs })?;
         let slots = std::slice::from_ref(&scratch);
-        match ask(nodes, place, AwaitRelease { slots, longest: Duration::ZERO }) {
+        match ask(nodes, index, AwaitRelease { slots, longest: Duration::ZERO }) {
             Err(fault)
                 if fault.kind.is_temporary() || fault.kind == FaultKind::Denied(Denied::NotOffered) =>
             {
@@ -238,18 +238,18 @@ fn whole_life(
         let mark = TickRecord { tick: Tick::default(), command: 0, holder: holder.clone(), schedule };
         let records =
             RunRecords { record: Some(record), mark: Some(FinishedTick { mark, ticks: vec![tick], period }) };
-        ask(nodes, place, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
+        ask(nodes, index, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
         Ok(())
     });
-    let outcome = each_right(nodes, place, &scratch, outcome);
-    let erased = ask(nodes, place, erase(&scratch));
+    let outcome = each_right(nodes, index, &scratch, outcome);
+    let erased = ask(nodes, index, erase(&scratch));
     outcome.and(erased).map(|()| waited)
 }
 
 /// Refuses with the name of the right that is missing; also of one that a run seldom needs.
 fn each_right(
     nodes: &mut Nodes,
-    place: usize,
+    index: usize,
     scratch: &Key,
     outcome: std::result::Result<(), Fault>,
 ) -> std::result::Result<(), Fault> {
@@ -257,7 +257,7 @@ fn each_right(
     if outcome.as_ref().is_err_and(|fault| fault.kind != missing) {
         return outcome;
     }
-    let refused = |command: &&'static str| ask(nodes, place, run_alone(scratch, command)).err();
+    let refused = |command: &&'static str| ask(nodes, index, run_alone(scratch, command)).err();
     NEEDED.iter().filter_map(refused).find(|fault| fault.kind == missing).map_or(outcome, Err)
 }
 
@@ -267,16 +267,16 @@ fn together(nodes: &Nodes, servers: &[Option<String>], report: &mut Report) -> b
     if count == 1 {
         return false;
     }
-    let (well, needed) = (servers.len(), Votes::majority(count));
-    let verdict = match well {
-        _ if well == count => Verdict::Ok,
-        _ if well >= needed => Verdict::Warn,
+    let (usable, needed) = (servers.len(), Votes::majority(count));
+    let verdict = match usable {
+        _ if usable == count => Verdict::Ok,
+        _ if usable >= needed => Verdict::Warn,
         _ => Verdict::Fail,
     };
     report.say(
         verdict,
         "majority",
-        format!("{well} of {count} nodes can hold a lock, {needed} are needed"),
+        format!("{usable} of {count} nodes can hold a lock, {needed} are needed"),
         "",
     );
     if count.is_multiple_of(2) {

@@ -62,13 +62,15 @@ fn too_old(lock: &Lock, max_age: Duration, must_be_known: bool, now: SystemTime)
 /// Whether a tick was missed. Hosts may be late by as much as their clocks may differ, and a run that has begun in time is not
 /// yet done.
 fn overdue(lock: &State, is_named: bool, now: SystemTime) -> Option<String> {
-    let mark = lock.tick.as_ref();
-    let Some((mark, period)) = mark.and_then(|mark| Some((mark, mark.schedule.period()?))) else {
+    let tick_record = lock.tick.as_ref();
+    let Some((tick_record, period)) =
+        tick_record.and_then(|tick_record| Some((tick_record, tick_record.schedule.period()?)))
+    else {
         return is_named.then(|| "no --once-per is known".to_owned());
     };
     let began = lock.last_run.as_ref().and_then(|run| run.record.holder.since());
     let began = began.and_then(|began| began.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default();
-    let due = moment(mark.schedule.due(period, mark.tick.asked, whole_millis(began)));
+    let due = moment(tick_record.schedule.due(period, tick_record.tick.asked, whole_millis(began)));
     let is_late = now.duration_since(due).is_ok_and(|late| late > period.apart());
     let held_for = Duration::from_millis(lock.held_for_ms.unwrap_or_default());
     let is_running = lock.holder.is_some() && held_for <= period.length() + period.apart();

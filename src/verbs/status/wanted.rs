@@ -61,8 +61,9 @@ impl Wanted {
     pub(super) fn find(&self, nodes: &mut Nodes, side_keys: &[SideKey]) -> Result<Vec<Lock>, Fault> {
         match self {
             Self::Keys(keys, given) => {
-                let mut look = |key: &Key| look(nodes, key, side_keys);
-                let lock = |key: &Key| Ok(Lock { slots: slots(key, *given, &mut look)?, key: key.clone() });
+                let mut inspect_slot = |key: &Key| inspect_slot(nodes, key, side_keys);
+                let lock =
+                    |key: &Key| Ok(Lock { slots: slots(key, *given, &mut inspect_slot)?, key: key.clone() });
                 keys.iter().map(lock).collect()
             }
             Self::Patterns(patterns) => {
@@ -72,7 +73,7 @@ impl Wanted {
                 }
                 let mut locks: BTreeMap<Key, Vec<State>> = BTreeMap::new();
                 for key in found {
-                    locks.entry(key.without_slot()).or_default().push(look(nodes, &key, side_keys)?);
+                    locks.entry(key.without_slot()).or_default().push(inspect_slot(nodes, &key, side_keys)?);
                 }
                 Ok(locks.into_iter().map(|(key, slots)| Lock { key, slots }).collect())
             }
@@ -80,7 +81,7 @@ impl Wanted {
     }
 }
 
-fn look(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fault> {
+fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fault> {
     let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never).expect("nobody interrupts")?;
     Ok(State::new(key.clone(), found))
 }
@@ -90,20 +91,20 @@ fn look(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fa
 fn slots(
     key: &Key,
     given: Option<u32>,
-    look: &mut dyn FnMut(&Key) -> Result<State, Fault>,
+    inspect_slot: &mut dyn FnMut(&Key) -> Result<State, Fault>,
 ) -> Result<Vec<State>, Fault> {
-    let mut slots = vec![look(key)?];
+    let mut slots = vec![inspect_slot(key)?];
     let is_unused = slots[0].state == Standing::Free && !slots[0].is_known();
     let is_a_slot = key.without_slot() != *key;
-    let mut told = given.or_else(|| if is_a_slot { Some(1) } else { slots[0].slots() });
+    let mut count = given.or_else(|| if is_a_slot { Some(1) } else { slots[0].slots() });
     let mut number = 1;
-    while number < told.unwrap_or(if is_unused { LIKELY_SLOTS } else { 1 }) {
+    while number < count.unwrap_or(if is_unused { LIKELY_SLOTS } else { 1 }) {
         number += 1;
-        let slot = look(&key.slot(number))?;
-        told = told.or_else(|| slot.slots());
+        let slot = inspect_slot(&key.slot(number))?;
+        count = count.or_else(|| slot.slots());
         slots.push(slot);
     }
-    while told.is_none() && slots.len() > 1 && slots.last().is_some_and(|slot| !slot.is_known()) {
+    while count.is_none() && slots.len() > 1 && slots.last().is_some_and(|slot| !slot.is_known()) {
         slots.pop();
     }
     Ok(slots)
