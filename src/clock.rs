@@ -1,8 +1,8 @@
-//! The one clock that leases are judged by: `CLOCK_BOOTTIME`.
+//! The clock for all lease deadlines: `CLOCK_BOOTTIME`.
 //!
-//! It goes on while the machine is suspended, as Redis does; `std::time::Instant` stands still then
-//! and would call a lease valid that ran out hours ago. It never steps. The pure code of `lease/`
-//! gets its times as arguments and never reads it.
+//! It keeps counting while the machine is suspended, as the expiry in Redis does. `std::time::Instant` does not, so a
+//! lease that expired hours ago would look valid. This clock also never jumps. The pure code in `lease/` does not read
+//! it, but takes times as arguments.
 
 use nix::time::{ClockId, clock_gettime};
 use std::ops::{Add, Sub};
@@ -16,7 +16,7 @@ pub fn note_start() {
     let _ = START.set(BootTime::now());
 }
 
-/// How long ago that was.
+/// The time since the program started.
 pub fn since_start() -> Duration {
     BootTime::now().after(*START.get_or_init(BootTime::now))
 }
@@ -29,21 +29,18 @@ impl BootTime {
     /// A moment that never comes.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// Now.
     ///
     /// # Panics
-    /// When the kernel has no `CLOCK_BOOTTIME`, which Linux has had since 2.6.39.
+    /// If the kernel has no `CLOCK_BOOTTIME`, which Linux has had since 2.6.39.
     pub fn now() -> Self {
         let now = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has CLOCK_BOOTTIME");
         Self(u64::try_from(Duration::from(now).as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// From nanoseconds since boot.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// As nanoseconds since boot.
     pub const fn nanos(self) -> u64 {
         self.0
     }

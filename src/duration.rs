@@ -1,24 +1,19 @@
 //! Durations as people type and read them: `30s`, `1m30s`, `0.5`, `.007`.
 //!
-//! Parsing never panics and never rounds to zero silently: what is out of range is an error that
-//! says so.
+//! Parsing never panics: a negative or too large value is an error.
 
 use std::fmt;
 use std::time::Duration;
 
-/// Longest duration that is understood: a thousand years, far from every overflow.
+/// The maximum, in seconds: a thousand years, small enough to rule out overflows.
 const LONGEST: f64 = 1000.0 * 365.25 * 86_400.0;
 
-/// Why a text is no duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DurationError {
-    /// Nothing, or nothing but a unit.
+    /// The number is missing or malformed.
     NoNumber,
-    /// Negative, or with a sign.
     Signed,
-    /// A unit that we do not know.
     UnknownUnit(String),
-    /// More than can be meant.
     TooLong,
 }
 
@@ -35,11 +30,11 @@ impl fmt::Display for DurationError {
     }
 }
 
-/// What to type instead; goes with every [`DurationError`].
+/// The hint for every [`DurationError`].
 pub const HINT: &str = "ms, s, m (minutes), h and d are known, as in 1m30s";
 
-/// Reads a duration: numbers with an optional fraction, each with `ms`, `s`, `m`, `h` or `d` (or `min`, `hours` …),
-/// joined; a bare number is seconds.
+/// Parses a sequence of decimal numbers, each with a unit: `ms`, `s`, `m`, `h` or `d` (or `min`, `hours` …). A bare
+/// number is seconds.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let mut rest = text.trim();
     if rest.starts_with(['-', '+']) {
@@ -63,7 +58,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     seconds(total)
 }
 
-/// Digits with at most one point; nothing that `f64` would also take (`inf`, `1e3`, `NaN`).
+/// Accepts digits with at most one point, but not the other forms of an `f64` (`inf`, `1e3`, `NaN`).
 fn number(text: &str) -> Option<f64> {
     let plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     (plain && text.bytes().any(|b| b.is_ascii_digit())).then(|| text.parse().ok()).flatten()
@@ -87,8 +82,8 @@ fn seconds(total: f64) -> Result<Duration, DurationError> {
     Duration::try_from_secs_f64(total).map_err(|_| DurationError::TooLong)
 }
 
-/// A duration as messages show it: the two largest units (`5m12s`, `2d3h`), below ten seconds one
-/// decimal, below one second milliseconds.
+/// Formats a duration in its two largest units (`5m12s`, `2d3h`); with one decimal below ten seconds, and in
+/// milliseconds below one.
 pub fn show(duration: Duration) -> String {
     let ms = duration.as_millis();
     let s = duration.as_secs();
@@ -116,7 +111,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn what_people_type_is_understood() {
+    fn valid_durations_are_parsed() {
         for (text, ms) in [
             ("30", 30_000),
             ("0.5", 500),
@@ -133,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused() {
+    fn invalid_durations_are_rejected() {
         for text in ["", "s", ".", "1..2", "abc", "1s2", "m5"] {
             assert!(parse(text).is_err(), "{text}");
         }

@@ -1,11 +1,10 @@
-//! Untrusted text made printable: keys, holders, server errors, whatever somebody else wrote.
+//! Makes untrusted text printable: keys, holders, server errors.
 //!
-//! A raw control character of any of them must never reach a terminal or a log: it could rewrite
-//! what is already there.
+//! Raw control characters must never reach a terminal or a log, where they could overwrite earlier output.
 
 use std::fmt::Write;
 
-/// Longest text that is shown, in characters; what is longer is cut and marked with `…`.
+/// Text with more characters is truncated and marked with `…`.
 const LONGEST: usize = 200;
 
 /// `bytes` as one printable line: control characters, bidi controls and invalid UTF-8 as escapes
@@ -54,7 +53,7 @@ fn push(shown: &mut String, c: char) {
     }
 }
 
-/// Characters that reorder or break the line they stand in (Unicode bidi controls, line separators).
+/// Whether `c` reorders or breaks a line (Unicode bidi controls, line separators).
 pub fn reorders(c: char) -> bool {
     matches!(c, '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -1,20 +1,18 @@
 //! Every number this program exits with, in one place.
 //!
-//! The job's own status passes through unchanged; what is listed here is what *we* say. The numbers
-//! follow sysexits(3) where it has one, and env(1) and timeout(1) where it has none. New ones may be
-//! added; scripts should treat a number they do not know as a failure.
+//! The job's status passes through unchanged; these are redlock-run's own. They follow sysexits(3) where possible, else
+//! env(1) and timeout(1). New ones may be added, so scripts should treat an unknown status as a failure.
 
 use crate::escape::escape;
 
-/// A status of our own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ExitStatus {
-    /// It went well (verbs only: a run answers with the job's status).
+    /// A verb succeeded, or a run had nothing to do (`--once-per`, `--newest`).
     Success = 0,
-    /// `status`: at least one of the keys is free.
+    /// A verb's negative result: the lock is free, there is no history, or a check found a problem.
     Free = 1,
-    /// A value cannot be read as its option's type or lies outside its range, or there is no command.
+    /// An option's value is invalid or out of range, or the key or command is missing.
     Usage = 64,
     /// Redis cannot be reached or cannot serve at present.
     Unavailable = 69,
@@ -24,30 +22,28 @@ pub enum ExitStatus {
     System = 71,
     /// Another run has the lock, and this one did not wait, or gave up. `--conflict-exit-code` changes it.
     Busy = 75,
-    /// The key holds something that is no lock, or the server is no Redis.
+    /// The key holds something other than a lock, or the server is not Redis.
     NotALock = 76,
     /// Authentication or authorization refused.
     Denied = 77,
-    /// Each value is fine alone but they contradict; a file or environment variable is wrong; a reserved key.
+    /// Options conflict, a file or environment variable is invalid, or the key is reserved.
     Config = 78,
     /// The lock was lost while the job ran.
     LockLost = 79,
     /// The command was found but cannot be executed.
     NotExecutable = 126,
-    /// The command was not found.
     NotFound = 127,
 }
 
 /// How this process is to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Exit with this number.
     Code(u8),
-    /// Die of this signal, as the job did or as the caller asked.
+    /// Die of this signal, because it killed the job or interrupted a wait.
     Signal(i32),
 }
 
-/// A job that ends with this could not run here and now: another host is to run it.
+/// With `--once-per`, a job exits with this status to leave the tick to another host.
 pub const NOT_NOW: u8 = 75;
 
 impl From<ExitStatus> for Ending {
@@ -56,18 +52,17 @@ impl From<ExitStatus> for Ending {
     }
 }
 
-/// Something that the user has to put right.
+/// An error in the command line or the configuration.
 #[derive(Debug)]
 pub struct UserError {
-    /// What this ends with.
     pub status: ExitStatus,
-    /// One line.
+    /// The problem, in one line.
     pub fact: String,
-    /// What to type.
+    /// How to fix it.
     pub hint: Option<String>,
 }
 
-/// Words that are not understood, or a value that an option cannot have.
+/// An unknown argument or an invalid option value.
 pub fn usage(fact: impl Into<String>) -> UserError {
     UserError { status: ExitStatus::Usage, fact: fact.into(), hint: None }
 }
@@ -78,7 +73,6 @@ pub fn contradiction(fact: impl Into<String>) -> UserError {
 }
 
 impl UserError {
-    /// The same, with what to type.
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(escape(hint.into().as_bytes())), ..self }
     }

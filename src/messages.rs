@@ -10,7 +10,6 @@ use crate::stderr::{self, reason};
 use chrono::{DateTime, Local};
 use std::time::{Duration, SystemTime};
 
-/// Who holds a lock, as far as the value tells.
 #[must_use]
 pub fn holder(busy: &Busy) -> String {
     match Seen::parse(&busy.value) {
@@ -19,7 +18,7 @@ pub fn holder(busy: &Busy) -> String {
     }
 }
 
-/// Who holds a lock, for how long, and what they have to say about it.
+/// Describes a busy lock: its holder, how long it has been held, and the note.
 #[must_use]
 pub fn held_by(key: &Key, busy: &Busy) -> String {
     let Seen::Run(run) = Seen::parse(&busy.value) else {
@@ -35,7 +34,6 @@ pub fn held_by(key: &Key, busy: &Busy) -> String {
     )
 }
 
-/// How a run ended.
 #[must_use]
 pub fn how_it_ended(end: &RunEnd) -> String {
     match end {
@@ -47,7 +45,7 @@ pub fn how_it_ended(end: &RunEnd) -> String {
     }
 }
 
-/// The hint for a lock that never goes away by itself.
+/// Returns a hint if the lock has no expiry.
 #[must_use]
 pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
     let text = format!(
@@ -57,7 +55,7 @@ pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
     busy.expires_in.is_none().then(|| hint(&text))
 }
 
-/// The line about a lock that is held; with a hint where something is odd.
+/// [`held_by`], followed by when the lock expires, or by a hint if it never does.
 #[must_use]
 pub fn held(key: &Key, busy: &Busy) -> String {
     let fact = held_by(key, busy);
@@ -76,14 +74,12 @@ pub fn end_of(token: Token) -> String {
     )
 }
 
-/// A hint line.
 #[must_use]
 pub fn hint(text: &str) -> String {
     format!("  hint: {text}")
 }
 
-/// What the system refused us, with its reason and a hint. The chain of causes in one line, and never a
-/// backtrace.
+/// Formats an operating system error: the chain of causes on one line, never a backtrace, and a hint if one applies.
 #[must_use]
 pub fn system(error: &anyhow::Error) -> String {
     let mut words = Vec::new();
@@ -106,12 +102,11 @@ pub fn system(error: &anyhow::Error) -> String {
     format!("{fact}\n{}", hint(next))
 }
 
-/// A fault of Redis with its hint.
 #[must_use]
 pub fn fault(fault: &Fault, default_url: bool) -> String {
     let Fault { node, text, .. } = fault;
     let text = match fault.kind {
-        // Several nodes, each of which the text names.
+        // The fault covers several nodes, and its text already names them.
         _ if node.is_empty() => text.clone(),
         FaultKind::Denied(_) => format!("Redis refused {text}"),
         FaultKind::NoAnswer => format!("cannot reach Redis at {node}: {text}"),
@@ -131,15 +126,15 @@ fn how_to_name_a_redis() -> String {
     format!("set REDLOCK_RUN_URL=redis://HOST, for all runs in {SETTINGS_FILE}")
 }
 
-/// Tells of a run that uses the default address because nobody named one. Runs on several hosts then all get their lock,
-/// each from its own Redis.
+/// Warns that the default address is in use. Runs on different hosts then do not exclude each other, because each locks
+/// in its own Redis.
 pub fn no_redis_named() {
     let fact = format!("no Redis is named: using {DEFAULT_URL} on this host, which other hosts do not share");
     stderr::say(&format!("{fact}\n{}", hint(&how_to_name_a_redis())));
 }
 
-/// Why there is nothing to do for a run of `--once-per` that was asked for at `asked`; `None`: the usual case, which
-/// is only told where `all` is wanted.
+/// The message for a `--once-per` run whose tick is already done. Unless `verbose`, returns `None` in the usual case
+/// that both runs were requested at about the same time.
 #[must_use]
 pub fn tick_is_done(
     tick_record: &TickRecord,
@@ -150,13 +145,13 @@ pub fn tick_is_done(
     let ago = Duration::from_millis(requested_at.saturating_sub(tick_record.tick.asked));
     let program = quote(tick_record.holder.program.as_bytes());
     let holder = escape(tick_record.holder.holder.as_bytes());
-    // Two hosts may be a quarter of the period apart. A longer time is worth a look at the clocks.
+    // Hosts may be a quarter of the period apart. A larger gap is reported, because a clock may be wrong.
     (verbose || ago > period.length() / 4).then(|| {
         format!("{program} was run by {holder} {} ago, which counts for this tick; nothing to do", show(ago))
     })
 }
 
-/// This tick was run, but by another command: one of the two would never run.
+/// The error when a different command has completed this tick: with a shared key, one of the two would never run.
 #[must_use]
 pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> String {
     let (theirs, holder) =
@@ -166,13 +161,14 @@ pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> St
     let (key_text, program) = (escape(key.as_bytes()), escape(program.as_bytes()));
     let fact = format!("lock {key} was run for this tick by {theirs} ({holder}), {difference}");
     let own = format!("redlock-run --once-per … -k OTHER -- redlock-run -k {key_text} -- {program}");
-    let changed = "if you changed this one, leave --once-per out to run it now";
-    let text =
-        format!("give each crontab line a key of its own; {changed}; to keep two jobs apart as well: {own}");
+    let changed = "if you just edited this line, leave --once-per out to run it now";
+    let text = format!(
+        "give each crontab line a key of its own; {changed}; if the two jobs must also not overlap: {own}"
+    );
     format!("{fact}\n{}", hint(&text))
 }
 
-/// What a command ends with whose execve(2) failed with this number.
+/// The exit status after execve(2) failed with `errno`.
 #[must_use]
 pub fn not_executed(errno: i32) -> ExitStatus {
     match CannotRun::from_errno(errno) {
@@ -181,14 +177,14 @@ pub fn not_executed(errno: i32) -> ExitStatus {
     }
 }
 
-/// Tells the fault that ends this program, and gives the status.
+/// Prints a fatal fault and returns its exit status.
 #[must_use]
 pub fn gave_up(fault: &Fault, default_url: bool) -> Ending {
     stderr::say(&self::fault(fault, default_url));
     status(fault.kind).into()
 }
 
-/// The exit status for a fault that was still there when we stopped trying.
+/// The exit status for a fault that retries did not resolve.
 #[must_use]
 pub const fn status(kind: FaultKind) -> ExitStatus {
     match kind {

@@ -1,21 +1,20 @@
 //! Names of hosts and users, looked up as the system does.
 //!
-//! In a static binary the C library would load whatever modules `/etc/nsswitch.conf` names, which were made for another
-//! copy of itself. With a user that is not in `/etc/passwd` it goes as far as that, and dies. So it is told to use what is
-//! built in: files and DNS. A host that only a module knows (`*.local`, `*.localhost`, LDAP) is then looked up by
-//! getent(1), which is the system's own program and may load them.
+//! In a static binary, glibc would load the modules listed in `/etc/nsswitch.conf`, although they were built for the
+//! system's glibc. Looking up a user who is not in `/etc/passwd` then crashes. So glibc is restricted to its built-in
+//! sources, files and DNS. Hosts that need a module (`*.local`, `*.localhost`, LDAP) are resolved by the system's
+//! getent(1), which can load modules safely.
 
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::process::{Command, Stdio};
 
-/// How many seconds getent may take. Whoever wants to connect gives up earlier, and finds the answer when he tries again.
+/// The timeout for getent, in seconds. A connection attempt may time out earlier; its retry then uses the result.
 const GETENT_LIMIT: &str = "5";
 
-/// How much of its answer is read.
+/// The limit on getent's output.
 const GETENT_BYTES: u64 = 16 * 1024;
 
-/// The addresses of a host, each with this port.
 pub(crate) fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     use_what_is_built_in();
     let found = (host, port).to_socket_addrs().map(Iterator::collect);
@@ -26,13 +25,13 @@ pub(crate) fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if others.is_empty() { found } else { Ok(others.iter().map(|ip| (*ip, port).into()).collect()) }
 }
 
-/// What `getent ahosts` knows of a host: nothing, where there is no such program.
+/// Resolves `host` with `getent ahosts`. Returns no addresses if getent is not installed.
 fn ask_getent(host: &str) -> Vec<IpAddr> {
     if host.starts_with('-') {
         return Vec::new();
     }
-    // timeout(1) ends it in any case. We could not: whoever looks after the job reaps all children, and then the pid may
-    // be somebody else's.
+    // Let timeout(1) kill getent. We cannot do so safely: the job's supervisor reaps all children, so the pid may
+    // already have been reused.
     let mut command = Command::new("timeout");
     command.args(["-s", "KILL", GETENT_LIMIT, "getent", "ahosts", host]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -50,7 +49,6 @@ fn ask_getent(host: &str) -> Vec<IpAddr> {
     addresses
 }
 
-/// The name of a user, if the system knows one.
 pub(crate) fn user(uid: nix::unistd::Uid) -> Option<String> {
     use_what_is_built_in();
     nix::unistd::User::from_uid(uid).ok().flatten().map(|user| user.name)
@@ -64,11 +62,11 @@ fn use_what_is_built_in() {
         fn __nss_configure_lookup(database: *const c_char, service_line: *const c_char) -> c_int;
     }
     const RULES: [(&CStr, &CStr); 2] = [(c"hosts", c"files dns"), (c"passwd", c"files")];
-    // Reads a file: most runs look nothing up.
+    // Done on first use, because it reads a file and most runs need no lookup.
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         for (database, services) in RULES {
-            // SAFETY: both are C strings that live as long as the program; whoever else looks something up waits.
+            // SAFETY: both are static C strings, and `ONCE` blocks other threads' lookups until this is done.
             unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         }
     });

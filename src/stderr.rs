@@ -1,9 +1,8 @@
 //! The only writer to standard error.
 //!
-//! Standard error can be closed, full, or a terminal that somebody stopped with ^S; a write to it may
-//! then fail or never return. So a thread of its own does the writing, fed through a bounded queue
-//! that drops what does not fit: nothing that supervises a job ever waits for a reader of messages.
-//! The thread starts with the first message; a run that has nothing to say never has it.
+//! Standard error can be closed, full, or a terminal stopped with ^S, so a write may fail or block for ever. To keep
+//! that from blocking the job's supervision, a separate thread writes, fed by a bounded queue that drops messages when
+//! full. The thread starts with the first message, so a silent run never has it.
 
 use crate::threads::spawn_quiet;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -13,34 +12,32 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-/// What every line of ours begins with, so that it can be told from the job's.
+/// Distinguishes our lines from the job's.
 pub const PREFIX: &str = "redlock-run: ";
 
-/// Messages that may wait to be written; more means that nobody reads.
+/// The queue's capacity. It fills up only if standard error is not being read.
 const QUEUE: usize = 64;
 
-/// How long the end of the program waits for a reader of standard error.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 enum Item {
-    /// Lines that stay.
     Lines(String),
     /// A line that the next item overwrites; only on a terminal.
     Transient(String),
-    /// Everything before this is written.
+    /// Acknowledged once all earlier items are written.
     Flush(SyncSender<()>),
 }
 
 static WRITER: OnceLock<Option<SyncSender<Item>>> = OnceLock::new();
 
-/// What the system says about an error, in the words of a message: without Rust's "(os error N)".
+/// The error's text in lower case, without Rust's "(os error N)".
 #[must_use]
 pub fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_lowercase()
 }
 
-/// Queues a message: a fact, and perhaps further lines (hints), without the prefix and final newline.
+/// Queues a message of one or more lines. Adds the prefix and a newline to each.
 pub fn say(text: &str) {
     let mut lines = String::new();
     for line in text.lines() {
@@ -67,7 +64,7 @@ pub fn on_terminal() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Waits until everything said so far is written, at most half a second.
+/// Waits until all queued messages are written, for at most half a second.
 pub fn flush() {
     if WRITER.get().is_none() {
         return;
@@ -84,7 +81,7 @@ fn send(item: Item) {
     }
 }
 
-/// Without the thread: what is written at once, or not at all.
+/// The fallback without a writer thread: drops the message unless standard error is writable now.
 fn send_directly(item: &Item) {
     let Item::Lines(lines) = item else { return };
     let mut stderr = std::io::stderr();
@@ -93,7 +90,7 @@ fn send_directly(item: &Item) {
     }
 }
 
-/// Starts the thread; `None` when the system has no room for one.
+/// Returns `None` if the writer thread cannot be created.
 fn start() -> Option<SyncSender<Item>> {
     let (sender, receiver) = sync_channel(QUEUE);
     spawn_quiet("messages", move || write_all(&receiver)).ok()?;
@@ -112,8 +109,7 @@ fn write_all(items: &Receiver<Item>) {
                 write(&lines);
             }
             Item::Transient(line) => {
-                // Without line wrap (mode 7): a line longer than the terminal is wide could not be
-                // overwritten by a carriage return.
+                // Turn off line wrap (mode 7): a carriage return cannot overwrite a line that has wrapped.
                 write(&format!("\r\x1b[?7l{line}\x1b[K\x1b[?7h"));
                 transient = true;
             }
@@ -124,7 +120,7 @@ fn write_all(items: &Receiver<Item>) {
     }
 }
 
-/// Writes all of `text`, waiting as long as it takes; a closed standard error loses it.
+/// Writes all of `text`, blocking if necessary. Drops it if standard error is closed.
 fn write(text: &str) {
     let mut rest = text.as_bytes();
     let mut stderr = std::io::stderr();
@@ -133,7 +129,7 @@ fn write(text: &str) {
             Ok(0) => return,
             Ok(written) => rest = &rest[written..],
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            // The caller shares a non-blocking standard error with us; wait, as its owner would.
+            // We inherited a non-blocking standard error: wait until it is writable.
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 let mut fds = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
                 if poll(&mut fds, PollTimeout::NONE).is_err() {

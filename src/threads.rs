@@ -1,9 +1,9 @@
-//! Threads of our own, also in a container that forbids the system call for them.
+//! Starts threads, even in a container that forbids clone3(2).
 //!
-//! Docker before 20.10.10 refuses clone3(2) with EPERM. The C library starts a thread with the older clone(2) only where
-//! clone3 does not exist (ENOSYS). So we put a filter of our own before Docker's, which says that. It cannot be taken back
-//! and everything that we start would inherit it: the job does not, because it comes from the guard, which was forked
-//! before there was a thread. Without a guard nothing may be started ([`are_refused`]).
+//! Docker before 20.10.10 rejects clone3 with EPERM, but the C library falls back to clone(2) only on ENOSYS. So we add
+//! a seccomp filter that returns ENOSYS. The filter cannot be removed, and child processes inherit it. The job does
+//! not, because its parent, the guard, is forked before the first thread starts. For that reason `--no-guard` is
+//! refused in such a container ([`are_refused`]).
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow};
@@ -18,7 +18,7 @@ pub fn spawn_quiet<T: Send + 'static>(
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
     static ONCE: Once = Once::new();
-    // The first thread is started by the main one, and all others have its filters.
+    // The main thread gets here first, so all other threads inherit its filter.
     ONCE.call_once(|| {
         if clone3_is_forbidden() {
             hide_clone3();
@@ -30,22 +30,22 @@ pub fn spawn_quiet<T: Send + 'static>(
     thread
 }
 
-/// Whether no thread can be started here but with a filter that all our children would inherit.
+/// Whether starting a thread requires the seccomp filter, which our children would inherit.
 pub fn are_refused() -> bool {
     let is_refused = |error: io::Error| error.raw_os_error() == Some(libc::EPERM);
-    // An older C library does without clone3.
+    // Try it: an older C library does not use clone3.
     clone3_is_forbidden() && Builder::new().spawn(|| {}).is_err_and(is_refused)
 }
 
-/// Asks for what is never granted: the reason tells.
+/// Makes an invalid clone3 call, which fails with EPERM only if a filter blocks it.
 fn clone3_is_forbidden() -> bool {
     let nothing = std::ptr::null::<libc::c_void>();
     // SAFETY: without arguments clone3 fails, and nothing is read or written.
     unsafe { libc::syscall(libc::SYS_clone3, nothing, 0) == -1 && Errno::last() == Errno::EPERM }
 }
 
-/// From now on clone3 does not exist for this thread and those it starts: of two filters that refuse, the younger one gives
-/// the reason. Where that fails, starting a thread does.
+/// Makes clone3 fail with ENOSYS in this thread and those it starts: if two filters return an errno, the newer one
+/// wins. Errors are ignored here, since starting the thread then fails anyway.
 #[expect(clippy::cast_possible_truncation, reason = "all of these numbers are small")]
 fn hide_clone3() {
     const LOAD_NUMBER: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;

@@ -35,13 +35,13 @@ fn a_healthy_server_is_0() {
 fn what_may_surprise_one_day_is_1_with_what_to_type() {
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
     check(&server, &[])
-        .stdout_contains("allkeys-lru: with its memory full it may drop a lock")
+        .stdout_contains("allkeys-lru: when memory is full, the server may drop a lock")
         .stdout_contains("hint: CONFIG SET maxmemory-policy noeviction")
         .stdout_contains("a restart forgets its locks")
         .expect_status(1);
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"]);
     check(&server, &[])
-        .stdout_contains("volatile-lru: with its memory full it drops locks first")
+        .stdout_contains("volatile-lru: when memory is full, the server drops locks first")
         .stdout_contains("; for a managed service, in its parameter group")
         .expect_status(1);
     let server = healthy();
@@ -110,7 +110,7 @@ fn redis_6_2_6_is_told_to_ignore_min_replicas_to_write() {
     let settings = ["--appendonly", "yes", "--min-replicas-to-write", "1"];
     check(&Server::start_program(&old, &settings), &[])
         .stdout_contains(text)
-        .stdout_contains("hint: 6.2.7 heeds it")
+        .stdout_contains("hint: upgrade to 6.2.7 or later")
         .expect_status(1);
     // It grants locks all the same. A newer one does not.
     let Some(new) = borrowed::server(test, "redis-8.8") else { return };
@@ -186,7 +186,7 @@ fn a_proxy_without_blpop_is_a_warning() {
     Run::without_url(["check", "--url", proxy.url()])
         .finish()
         .stdout_contains("warn  waiting      ")
-        .stdout_contains("it has no BLPOP")
+        .stdout_contains("the server has no BLPOP")
         .stdout_contains("a lock was taken, renewed and released")
         .expect_status(1);
 }

@@ -143,7 +143,7 @@ fn what_looks_like_a_slip_is_asked_about() {
         (&["stauts", "job"], "did you mean redlock-run status?"),
         (&["list"], "did you mean redlock-run status?"),
         (&["unlock", "job"], "did you mean redlock-run release?"),
-        (&["--once-per", "1", "day", "--key", "job", "make"], "'day' was taken for that"),
+        (&["--once-per", "1", "day", "--key", "job", "make"], "'day' was read as the command"),
     ] {
         Run::without_url(words).finish().stderr_contains(meant).expect_status(64);
     }

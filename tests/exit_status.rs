@@ -112,7 +112,7 @@ fn an_interpreter_that_does_not_exist_is_a_command_that_cannot_be_started() {
     let script = script.to_str().expect("a path");
     let outcome = job(&server, &[script]).finish();
     // execvp(3) says ENOENT here, as for a missing command.
-    outcome.stderr_contains("it, or the interpreter").expect_status(127);
+    outcome.stderr_contains("the command, or the interpreter").expect_status(127);
     assert!(!server.redis.exists(KEY), "released at once");
 }
 

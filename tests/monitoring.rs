@@ -27,10 +27,10 @@ fn max_age_asks_for_the_last_success() {
     age("25h").stdout_contains("job: no success is known; last run exit 3, today ").expect_status(1);
     sh(&server, &[], "true").finish().expect_status(0);
     age("25h").expect_status(0);
-    age("1ms").stdout_contains("ago, allowed are 1ms\n").expect_status(1);
+    age("1ms").stdout_contains("ago, the limit is 1ms\n").expect_status(1);
     sh(&server, &[], "exit 3").finish().expect_status(3);
     age("25h").expect_status(0);
-    age("1ms").stdout_contains("ago, allowed are 1ms; last run exit 3, today ").expect_status(1);
+    age("1ms").stdout_contains("ago, the limit is 1ms; last run exit 3, today ").expect_status(1);
 }
 
 /// A job that hangs looked like one that had not been started.
@@ -40,7 +40,7 @@ fn monitoring_hears_of_a_run_that_goes_on() {
     sh(&server, &[], "true").finish().expect_status(0);
     let run = holding(&server, &[]);
     status(&server, &["--max-age", "1ms", KEY])
-        .stdout_contains("ago, allowed are 1ms; running for ")
+        .stdout_contains("ago, the limit is 1ms; running for ")
         .stdout_contains(&format!("(pid {}, sh)\n", run.pid()))
         .expect_status(1);
 }
@@ -81,7 +81,7 @@ fn the_slots_of_a_lock_are_judged_as_one() {
 fn a_tick_is_overdue_when_no_host_has_begun_it_a_quarter_of_its_period_late() {
     let server = Server::start();
     let overdue = |args: &[&str]| status(&server, &[&["--overdue"], args].concat());
-    overdue(&[KEY]).stdout("job: no --once-per is known\n").expect_status(1);
+    overdue(&[KEY]).stdout("job: no --once-per run is known\n").expect_status(1);
     sh(&server, &["--once-per", "1h"], "exit 3").finish().expect_status(3);
     // That run began when its mark says.
     let last = server.redis.get("job:last").expect("a record");

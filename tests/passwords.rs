@@ -66,9 +66,9 @@ fn what_may_be_too_much_in_a_refused_password_is_named() {
     let text = format!("REDLOCK_RUN_URL={}\nREDLOCK_RUN_PASSWORD={PASSWORD} # prod\n", server.url());
     fs::write(&file, text).expect("a file");
     let run = Run::without_url(["--key", KEY, "-n", "true"]).env("REDLOCK_RUN_CONFIG", &file);
-    refused(run, "there is a ' #' in it");
+    refused(run, "the value contains ' #'");
     let in_quotes = sh(&server, &["-n"], "true").env("REDLOCK_RUN_PASSWORD", format!("\"{PASSWORD}\""));
-    refused(in_quotes, "begins and ends with a quotation mark");
+    refused(in_quotes, "quotation marks at both ends");
     for (text, hint) in [
         (format!("{PASSWORD} \n"), "white space"),
         (format!("# the Redis of the jobs\n{PASSWORD}\n"), "several lines"),

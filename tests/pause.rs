@@ -167,9 +167,9 @@ fn a_tick_within_the_pause_runs_once_when_it_ends() {
 fn what_could_wait_for_ever_or_means_nothing_is_refused() {
     let server = Server::start();
     let acquire = |args: &[&str]| run(&server, &[&["acquire", "--ttl", "1m"], args].concat());
-    acquire(&["a", "b"]).stderr_contains("could wait for ever").stderr_contains("--wait").expect_status(64);
-    acquire(&["a*"]).stderr_contains("could wait for ever").expect_status(64);
-    acquire(&["-n", "a*"]).stderr_contains("no lock is like 'a*'").expect_status(64);
+    acquire(&["a", "b"]).stderr_contains("could deadlock").stderr_contains("--wait").expect_status(64);
+    acquire(&["a*"]).stderr_contains("could deadlock").expect_status(64);
+    acquire(&["-n", "a*"]).stderr_contains("no lock matches 'a*'").expect_status(64);
     run(&server, &["release", "--force", "a", "b"]).stderr_contains("one lock at a time").expect_status(64);
     assert_eq!(server.redis.query::<u64>(&["DBSIZE"]), 0);
 }

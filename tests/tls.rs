@@ -173,9 +173,9 @@ fn a_file_that_tls_needs_and_cannot_have_is_named() {
     let (cert, key) = (files.file("rsa.crt"), files.file("rsa.key"));
     for (url, options, words) in [
         (tls, &["--cacert", "/no/such"][..], "--cacert '/no/such': no such file"),
-        (tls, &["--cacert", &key], "there is not a certificate in it"),
+        (tls, &["--cacert", &key], "does not contain a certificate"),
         (tls, &["--cert", &cert], "--cert is given alone"),
-        (tls, &["--cert", &cert, "--cert-key", &cert], "there is not a private key in it"),
+        (tls, &["--cert", &cert, "--cert-key", &cert], "does not contain a private key"),
         (tls, &["--sni", "not a name"], "--sni 'not a name': not a name"),
         (plain, &["--cacert", &cert], "--cacert is given, but no address that uses TLS"),
     ] {

@@ -1,25 +1,23 @@
-//! The options of a run, and those that its verbs share.
+//! The options of a run, and the connection options that the verbs share with it.
 
 use clap::{Args, Parser, ValueHint};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Leads the long help.
 const EXAMPLES: &str = "\
 Examples:
   redlock-run --key deploy -- ./deploy.sh         wait for the lock, then run
   redlock-run --once-per 1d -k backup -- backup   one run a night, on whichever host
   redlock-run -n -E 0 -k report -- make report    skip silently when it runs elsewhere
-  redlock-run status                              who holds what, and how it went";
+  redlock-run status                              show holders and last results";
 
-/// Closes the help.
 const STATUSES: &str = "\
 Exit status: the command's own; if a signal killed it, redlock-run dies of that
 signal. Of redlock-run itself: 64 wrong usage, 69 Redis unavailable, 75 held by
 another, 76 not a lock, 77 refused, 78 contradictory settings, 79 the lock was
 lost while the command ran, 126 and 127 the command cannot be executed or found.";
 
-/// What `make build` has made of the release and its commit, as in `0.1.0+842.g70f6638`: later builds have a larger number.
+/// `make build` appends a build number and the commit, as in `0.1.0+842.g70f6638`. Later builds have larger numbers.
 const VERSION: &str = match option_env!("REDLOCK_RUN_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),
@@ -43,7 +41,6 @@ pub struct RunArgs {
     #[arg(short, long, value_name = "KEY", alias = "lock")]
     pub key: Option<OsString>,
 
-    /// Which Redis, and who we are to it
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -83,15 +80,15 @@ pub struct RunArgs {
     #[arg(long, value_name = "ACTION", value_parser = ["stop", "warn"], hide_possible_values = true)]
     pub on_lost: Option<String>,
 
-    /// Between our TERM and our KILL [default: 10s]
+    /// Delay from TERM to KILL [default: 10s]
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "Between TERM and KILL when redlock-run itself ends the command; 0 sends both together. When a lease runs out at most half of the TTL [default: min(5s, TTL/4)], for what a stopped command leaves running [default: 10s]. A signal that is passed on never starts it"
+        long_help = "Delay between TERM and KILL when redlock-run itself ends the command; 0 sends both together. When a lease runs out, the delay is at most half of the TTL [default: min(5s, TTL/4)]. It also applies to processes that a stopped command leaves running [default: 10s]. A forwarded signal never starts this timer"
     )]
     pub kill_after: Option<OsString>,
 
-    /// Sent instead of TERM when we end the command
+    /// Signal that ends the command, instead of TERM
     #[arg(long, value_name = "SIGNAL")]
     pub signal: Option<String>,
 
@@ -99,16 +96,16 @@ pub struct RunArgs {
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "The same crontab line on every host, one completed run per tick: TIME is the shortest time between two ticks of the line. A host that dies is replaced. Ignored on a terminal"
+        long_help = "With the same crontab line on every host, complete one run per tick (scheduled time). TIME is the shortest interval between two ticks. If the running host dies, another takes over. Ignored on a terminal"
     )]
     pub once_per: Option<OsString>,
 
-    /// With --once-per: wait a random while first, at most TIME
+    /// With --once-per: start after a random delay of up to TIME
     #[arg(
         long,
         value_name = "TIME",
         hide_short_help = true,
-        long_help = "With --once-per: wait a random while first, at most TIME, so that the hosts of a fleet take turns and do not all ask at once. At most a quarter of the period"
+        long_help = "With --once-per: start after a random delay of up to TIME, so that the hosts of a fleet take turns and do not all ask at once. At most a quarter of the period"
     )]
     pub splay: Option<OsString>,
 
@@ -116,7 +113,7 @@ pub struct RunArgs {
     #[arg(
         long,
         value_name = "N",
-        long_help = "Do nothing if a run with a larger N has been started, so that an older deployment never follows a newer one. N must follow the commits, as $(git show -s --format=%ct) does. For a roll-back leave it out"
+        long_help = "Do nothing if a run with a larger N has been started, so that an older deployment never follows a newer one. N must grow with each commit, as $(git show -s --format=%ct) does. For a roll-back leave it out"
     )]
     pub newest: Option<OsString>,
 
@@ -144,7 +141,6 @@ pub struct RunArgs {
     #[arg(short = 'c', long = "command", value_name = "STRING")]
     pub shell_command: Option<OsString>,
 
-    /// How much is said
     #[command(flatten)]
     pub output: OutputArgs,
 
@@ -153,7 +149,7 @@ pub struct RunArgs {
     pub command: Vec<OsString>,
 }
 
-/// Which Redis, and who we are to it.
+/// Redis addresses, credentials and timeouts.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerArgs {
     /// Redis to use, several for a majority [default: <redis://127.0.0.1:6379/0>]
@@ -168,53 +164,52 @@ pub struct ServerArgs {
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, long_help = "File that holds the password; a final newline is dropped [env: REDLOCK_RUN_PASSWORD, then REDISCLI_AUTH, hold the password itself]")]
     pub password_file: Option<PathBuf>,
 
-    /// The addresses are those of Sentinels, which know this master
+    /// Treat the addresses as Sentinels, and ask them for this master
     #[arg(
         long,
         value_name = "MASTER",
         hide_short_help = true,
-        long_help = "The addresses are those of Sentinels, and the lock is held on the master that most of them name. Their own passwords stand in their addresses. MASTER is a name, or rediss://[user@]NAME[/db] where the master wants something else than they do [env: REDLOCK_RUN_SENTINEL]"
+        long_help = "The addresses are those of Sentinels, and the lock is held on the master that most of them name. Put the Sentinels' passwords in their URLs. MASTER is a name, or rediss://[user@]NAME[/db] if the master needs a different TLS setting, user or database [env: REDLOCK_RUN_SENTINEL]"
     )]
     pub sentinel: Option<OsString>,
 
-    /// Whose signature a server's certificate must have [default: the system's authorities]
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the certificate of the authority that has signed the server's, or the server's own [default: the authorities that this system trusts] [env: REDLOCK_RUN_CACERT]")]
+    /// CA certificate to verify the server with [default: the system's authorities]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the CA certificate to verify the server with, or the server's own certificate [default: the authorities that this system trusts] [env: REDLOCK_RUN_CACERT]")]
     pub cacert: Option<PathBuf>,
 
-    /// Our certificate, for a server that wants one
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: our certificate, where the server wants one [env: REDLOCK_RUN_CERT]")]
+    /// Client certificate, if the server requires one
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the client certificate, if the server requires one [env: REDLOCK_RUN_CERT]")]
     pub cert: Option<PathBuf>,
 
-    /// The key of our certificate
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the key of our certificate [env: REDLOCK_RUN_CERT_KEY]")]
+    /// Private key of the client certificate
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the private key of the client certificate [env: REDLOCK_RUN_CERT_KEY]")]
     pub cert_key: Option<PathBuf>,
 
-    /// For whom a server's certificate must be [default: the host of its address]
+    /// Name that the server's certificate must match [default: the host of its address]
     #[arg(
         long,
         value_name = "NAME",
         hide_short_help = true,
-        long_help = "For rediss://: for whom the server's certificate must be [default: the host of its address] [env: REDLOCK_RUN_SNI]"
+        long_help = "For rediss://: the name that the server's certificate must match [default: the host of its address] [env: REDLOCK_RUN_SNI]"
     )]
     pub sni: Option<OsString>,
 
-    /// To reach Redis, name resolution included [default: 2s]
+    /// Timeout for connecting, name resolution included [default: 2s]
     #[arg(long, value_name = "TIME", allow_negative_numbers = true)]
     pub connect_timeout: Option<OsString>,
 
-    /// For one answer of Redis [default: 1s]
+    /// Timeout for each reply [default: 1s]
     #[arg(long, value_name = "TIME", allow_negative_numbers = true)]
     pub command_timeout: Option<OsString>,
 }
 
-/// How much is said.
 #[derive(Debug, Default, Args)]
 pub struct OutputArgs {
-    /// Say nothing when the lock is held, and nothing while waiting
+    /// Print nothing about a busy lock or while waiting
     #[arg(short, long)]
     pub quiet: bool,
 
-    /// Say what happens
+    /// Print each step
     #[arg(short, long)]
     pub verbose: bool,
 }

@@ -1,5 +1,5 @@
-//! What somebody meant by a wrong command line. A line that could mean something else is never run, but answered with the
-//! one that works. No message repeats a value: it may be a password.
+//! Handles common mistakes on the command line. An ambiguous line is never run: it is rejected with a hint that shows
+//! the correct form. Messages do not repeat option values, which may be passwords.
 
 use super::args::RunArgs;
 use super::is_verb;
@@ -12,7 +12,7 @@ use std::io::IsTerminal;
 
 const NAMES_A_HOST: &str = "did you mean --url HOST:PORT?";
 
-/// Options of redis-cli, timeout(1) and others, and what does the same here.
+/// Options of redis-cli, timeout(1) and other tools, each with a hint at our equivalent.
 const OF_OTHERS: [(&[&str], &str); 4] = [
     (&["-h", "-p", "-s", "--host", "--port", "--socket"], NAMES_A_HOST),
     (&["-a", "--pass", "--password", "--askpass"], "did you mean --password-file FILE?"),
@@ -23,7 +23,7 @@ const OF_OTHERS: [(&[&str], &str); 4] = [
     ),
 ];
 
-/// The same words in the order and form that the parsers know: `help status`, `-h status`, `status --key KEY`.
+/// Rewrites `help status`, `-h status` and `status --key KEY` into the forms that the parsers accept.
 pub(super) fn put_right(words: &[OsString]) -> Vec<OsString> {
     let Some((first, rest)) = words.split_first() else { return Vec::new() };
     let asks_about_a_verb = first == "-h" && rest.len() == 1 && is_verb(&rest[0]);
@@ -45,7 +45,7 @@ pub(super) fn put_right(words: &[OsString]) -> Vec<OsString> {
     right
 }
 
-/// `--url URL status` with the verb in front. Without a lock it cannot be the command of a run.
+/// Moves the verb of `--url URL status` to the front. Without `--key`, that word cannot be a command to run.
 pub(super) fn verb_behind_options(words: &[OsString], run: &RunArgs) -> Option<Vec<OsString>> {
     let (options, command) = words.split_at(words.len() - run.command.len());
     let (verb, rest) = command.split_first()?;
@@ -53,14 +53,15 @@ pub(super) fn verb_behind_options(words: &[OsString], run: &RunArgs) -> Option<V
     is_meant.then(|| std::iter::once(verb).chain(options).chain(rest).cloned().collect())
 }
 
-/// What would be understood, but not as it was meant: `-key make` as the lock `ey`, `list` as a command without a lock.
+/// Rejects lines that parse, but not as intended: `-key make` would lock `ey`, and `list` would be a command without a
+/// lock.
 pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserError> {
     let ours = &words[..words.len() - run.command.len()];
     let with_one_dash = |word: &'a OsString| {
         let name = word.to_str()?.strip_prefix('-')?.split('=').next()?;
         (name.len() > 2 && !name.starts_with('-')).then_some(name)
     };
-    // Put together last, since hardly any line has such a word.
+    // Builds the clap definition only on demand, since few lines have such a word.
     let is_long =
         |name: &&str| RunArgs::command().get_arguments().any(|option| option.get_long() == Some(name));
     if let Some(name) = ours.iter().filter_map(with_one_dash).find(is_long) {
@@ -71,10 +72,10 @@ pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserEr
         return None;
     }
     if run.command.iter().any(|word| word == "--key" || word == "-k") {
-        let hint = format!("options stand before the command, and '{first}' was taken for that");
+        let hint = format!("options must come before the command, and '{first}' was read as the command");
         return Some(usage("no lock is named").hint(hint));
     }
-    // As flock(1) has it.
+    // `KEY -- COMMAND`: the lock is a positional argument, as in flock(1).
     if let [_, dashes, command, rest @ ..] = run.command.as_slice()
         && dashes == "--"
     {
@@ -94,8 +95,8 @@ pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserEr
     Some(usage(format!("unknown verb '{first}'")).hint(format!("did you mean redlock-run {verb}?")))
 }
 
-/// `-h redis1 --key job -- deploy`, as redis-cli takes a host. It is our help, which ends with 0: a script would go on as if the
-/// command had run.
+/// Rejects `-h redis1 --key job -- deploy`, where `-h` is meant as redis-cli's host option. Printing the help would
+/// exit with 0, and a script would continue as if the command had run.
 pub(super) fn help_for_a_host(words: &[OsString]) -> Option<UserError> {
     let texts: Vec<&str> = words.iter().map(|word| word.to_str().unwrap_or_default()).collect();
     let at = texts.iter().position(|text| text.starts_with("-h"))?;
@@ -110,7 +111,8 @@ pub(super) fn help_for_a_host(words: &[OsString]) -> Option<UserError> {
     has_value.then(|| usage("-h prints the help, and nothing was run").hint(NAMES_A_HOST))
 }
 
-/// A line without a lock or without a command. cron ends a line at a `%`, and gives the rest to it as standard input.
+/// The error for a missing key or command. One cause is a `%` in a crontab: cron cuts the line there and passes the
+/// rest as standard input.
 #[must_use]
 pub fn incomplete(fact: &str) -> UserError {
     let line = "redlock-run --key NAME -- COMMAND";
@@ -118,7 +120,7 @@ pub fn incomplete(fact: &str) -> UserError {
     usage(fact).hint(format!("{line}{hint}"))
 }
 
-/// What clap says in paragraphs, as a fact and a hint.
+/// Condenses clap's error to one line and a hint.
 pub(super) fn not_understood(error: &clap::Error) -> UserError {
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text);
@@ -130,7 +132,8 @@ pub(super) fn not_understood(error: &clap::Error) -> UserError {
     };
     let of_others =
         OF_OTHERS.iter().find(|(names, _)| names.contains(&option)).map(|(_, hint)| (*hint).into());
-    // Only "a similar argument exists": the other tip, to put `--` before it, would run it as a command.
+    // Keep only clap's tip "a similar argument exists". Its other tip, to insert `--`, would run the unknown option as
+    // a command.
     let tip = || text.lines().find_map(|line| line.trim().strip_prefix("tip: a similar"));
     let similar = || tip().filter(|_| !option.is_empty()).map(|tip| format!("a similar{tip}"));
     let usage_line = || text.lines().find_map(|line| line.strip_prefix("Usage: ")).map(str::to_owned);

@@ -1,4 +1,4 @@
-//! Whether a command can be started at all, found out before the lock is taken.
+//! Checks that the command can be started, before the lock is taken.
 
 use super::values::Result;
 use crate::escape::quote;
@@ -17,14 +17,13 @@ const DEFAULT_PATH: &str = "/bin:/usr/bin";
 /// Why a command cannot be started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CannotRun {
-    /// There is no such file.
     NotFound,
-    /// There is one, but it cannot be executed; holds the system's reason.
+    /// Holds the system's error text.
     NotExecutable(&'static str),
 }
 
 impl CannotRun {
-    /// From the failure of execve(2).
+    /// Classifies an error of execve(2).
     #[must_use]
     pub fn from_errno(errno: i32) -> Self {
         match Errno::from_raw(errno) {
@@ -34,11 +33,10 @@ impl CannotRun {
     }
 }
 
-/// Refuses a command that cannot be started.
 pub(super) fn check_command(command: &[OsString]) -> Result<()> {
     look_up(&command[0]).map_err(|why| {
         let error = cannot_run(&command[0], command.len() == 1, why);
-        // `--key night ly -- backup`: the command was meant to begin behind the dashes.
+        // `--key night ly -- backup`: `ly` was parsed as the command, but the user meant `backup`.
         if why == CannotRun::NotFound && command.iter().any(|word| word == "--") {
             return error.hint("a value with a space in it needs quotes, as in --key 'my job'");
         }
@@ -46,13 +44,13 @@ pub(super) fn check_command(command: &[OsString]) -> Result<()> {
     })
 }
 
-/// The error for a command that cannot be started.
+/// The error for a command that cannot be started. `alone`: it has no arguments.
 #[must_use]
 pub fn cannot_run(command: &OsStr, alone: bool, why: CannotRun) -> UserError {
     let error = |status, fact| UserError { status, fact, hint: None };
     let name = quote(command.as_bytes());
     if let (CannotRun::NotFound, Some(variable)) = (why, variable_in_front(command)) {
-        // Its value may be a password.
+        // Omit the variable's value: it may be a password.
         return error(ExitStatus::NotFound, format!("'{variable}=…': command not found"))
             .hint(format!("-- env {variable}=… COMMAND"));
     }
@@ -69,7 +67,7 @@ pub fn cannot_run(command: &OsStr, alone: bool, why: CannotRun) -> UserError {
         CannotRun::NotExecutable(reason) => {
             let hint = mount_without_exec(Path::new(command)).map_or_else(
                 || "it must be a file with execute permission (chmod +x)".to_owned(),
-                |mount| format!("{} is mounted with noexec: -- sh {name}, or another place", mount.display()),
+                |mount| format!("{} is mounted with noexec: -- sh {name}, or move the file", mount.display()),
             );
             error(ExitStatus::NotExecutable, format!("{name}: cannot be executed: {}", reason.to_lowercase()))
                 .hint(hint)
@@ -77,14 +75,14 @@ pub fn cannot_run(command: &OsStr, alone: bool, why: CannotRun) -> UserError {
     }
 }
 
-/// The name in `NAME=VALUE`, which only a shell takes in front of a command.
+/// Returns NAME if `command` is an assignment `NAME=VALUE`, which only a shell understands.
 fn variable_in_front(command: &OsStr) -> Option<&str> {
     let (name, _) = command.to_str()?.split_once('=')?;
     let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     is_name.then_some(name)
 }
 
-/// Where the file system is mounted that does not let this file be executed, though its permissions do.
+/// Returns the mount point if `command` has execute permission but is on a `noexec` file system.
 fn mount_without_exec(command: &Path) -> Option<PathBuf> {
     let file = command.canonicalize().ok()?;
     let metadata = file.metadata().ok()?;
@@ -94,7 +92,7 @@ fn mount_without_exec(command: &Path) -> Option<PathBuf> {
     (forbids && is_executable).then(|| file.ancestors().take_while(is_there).last().map(Path::to_owned))?
 }
 
-/// Looks for `command` as execvp(3) will. `Ok` when it can be started or when only trying can tell.
+/// Searches for `command` as execvp(3) will. Also returns `Ok` if the check is inconclusive.
 fn look_up(command: &OsStr) -> std::result::Result<(), CannotRun> {
     if command.as_bytes().contains(&b'/') {
         return check(Path::new(command));
@@ -131,7 +129,6 @@ fn check(path: &Path) -> std::result::Result<(), CannotRun> {
     }
 }
 
-/// The base name, as other people are shown it.
 pub(super) fn base_name(command: &OsStr) -> String {
     let name = Path::new(command).file_name().unwrap_or(command);
     name.to_string_lossy().into_owned()

@@ -1,5 +1,5 @@
-//! The files that say where the Redis is and who we are there. Tokens and certificates live for minutes, and a run for
-//! hours: so the files can be read again.
+//! A cache of the settings, password and certificate files. It can be refreshed, because credentials may expire within
+//! minutes while a run lasts for hours.
 
 use super::values::decoded;
 use std::collections::BTreeMap;
@@ -8,26 +8,26 @@ use std::io::{Error, Read, Result};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf, absolute};
 
-/// More than this is some other file: those of the authorities that a system trusts have a quarter of a megabyte.
+/// A larger file must be the wrong one: even a system's CA bundle is only about 250 KB.
 const LONGEST: u64 = 16 * 1024 * 1024;
 
-/// What has been read, by the names under which it was asked for.
+/// File contents, keyed by the path as it was given.
 #[derive(Default)]
 pub(super) struct Files(BTreeMap<PathBuf, Known>);
 
 struct Known {
-    /// From whatever directory.
+    /// Absolute, so that it does not depend on the working directory.
     file: PathBuf,
-    /// `None`: a pipe, which holds nothing any more.
+    /// `None` if it is not a regular file: a pipe cannot be read twice.
     version: Option<Version>,
     text: Vec<u8>,
 }
 
-/// Changes whenever the file does: device, inode, length, and when it was changed.
+/// Device, inode, size and ctime (seconds, nanoseconds): changes whenever the file does.
 type Version = (u64, u64, u64, i64, i64);
 
 impl Files {
-    /// What the file holds, in UTF-8 and without a byte order mark. It is read once, until [`Self::refresh`].
+    /// Returns the contents in UTF-8, without a byte order mark. They are cached until [`Self::refresh`].
     pub(super) fn read(&mut self, name: &Path) -> Result<&[u8]> {
         if !self.0.contains_key(name) {
             let file = absolute(name)?;
@@ -37,11 +37,11 @@ impl Files {
         Ok(&self.0[name].text)
     }
 
-    /// Reads what has changed, and says whether there was any. A file that cannot be read at this moment stays as it was.
+    /// Rereads modified files and returns whether any contents changed. An unreadable file keeps its cached contents.
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
         for known in self.0.values_mut().filter(|known| known.version.is_some()) {
-            // It may be a pipe by now, which must not keep us waiting.
+            // Non-blocking, in case the file was replaced by a pipe.
             let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&known.file);
             let Ok(file) = file else { continue };
             let version = file.metadata().ok().and_then(|metadata| version(&metadata));
@@ -56,14 +56,14 @@ impl Files {
         has_changed
     }
 
-    /// Whether [`Self::refresh`] can ever find something.
+    /// Whether any of the files can be reread.
     pub(super) fn may_change(&self) -> bool {
         self.0.values().any(|known| known.version.is_some())
     }
 }
 
 fn read(mut file: &File) -> Result<(Option<Version>, Vec<u8>)> {
-    // Before the text: a change in between is then seen the next time.
+    // Take the version first, so that the next refresh detects a change made during the read.
     let version = version(&file.metadata()?);
     let mut text = Vec::new();
     file.by_ref().take(LONGEST + 1).read_to_end(&mut text)?;

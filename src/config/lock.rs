@@ -1,4 +1,4 @@
-//! What any command can say of a lock: its key, for how long, for whom, and how long to wait for it.
+//! Lock settings shared by runs and verbs: key, TTL, holder and wait limit.
 
 use super::values::{Result, bare, environment_duration, option_duration, optional_duration, variable};
 use crate::cli::incomplete;
@@ -16,7 +16,6 @@ const DEFAULT_TTL: Duration = Duration::from_secs(30);
 /// Limited because a run asks for each slot in turn.
 const MOST_SLOTS: u32 = 1000;
 
-/// A lock's key as given.
 pub fn key(given: Option<&OsStr>) -> Result<Key> {
     let Some(given) = given else {
         return Err(incomplete("no lock is named"));
@@ -24,7 +23,7 @@ pub fn key(given: Option<&OsStr>) -> Result<Key> {
     Key::new(given.as_bytes().to_vec()).map_err(|error| not_a_key(given, &error))
 }
 
-/// The key of a lock that somebody may hold, be it a further slot of another.
+/// Like [`key`], but also accepts the key of a slot (`KEY:slot:N`).
 pub fn existing_key(given: &OsStr) -> Result<Key> {
     Key::of_existing(given.as_bytes().to_vec()).map_err(|error| not_a_key(given, &error))
 }
@@ -35,21 +34,21 @@ fn not_a_key(given: &OsStr, error: &KeyError) -> UserError {
         KeyError::Empty => usage(format!("--key '': {error}")),
         KeyError::TooLong => usage(format!("--key: {error}, not {}", given.len())),
         KeyError::Unseen(_) => usage(format!("--key {shown}: {error}"))
-            .hint("without it this is another lock, so take it off everywhere"),
+            .hint("correct the key on all hosts: the corrected key is a different lock"),
         KeyError::Reserved { .. } => {
             contradiction(format!("--key {shown}: {error}")).hint("choose another name")
         }
     }
 }
 
-/// What `acquire` has printed.
 pub fn token(given: &OsStr) -> Result<Token> {
-    bare(given).to_str().and_then(Token::parse).ok_or_else(|| {
-        usage("--token: not a token").hint("it is the line that redlock-run acquire has printed")
-    })
+    bare(given)
+        .to_str()
+        .and_then(Token::parse)
+        .ok_or_else(|| usage("--token: not a token").hint("pass the line that redlock-run acquire printed"))
 }
 
-/// What `status` and waiting runs show of the holder: one line, as much of it as there is room for.
+/// The note that `status` and waiting runs show, joined into one line and truncated.
 #[must_use]
 pub fn note(given: Option<&OsStr>) -> Option<String> {
     let text = given.map(ToOwned::to_owned).or_else(|| variable("REDLOCK_RUN_NOTE"))?;
@@ -57,7 +56,6 @@ pub fn note(given: Option<&OsStr>) -> Option<String> {
     Some(words.chars().take(LONGEST_NOTE).collect())
 }
 
-/// The lease's length.
 pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
     let variable = variable("REDLOCK_RUN_TTL");
     let range = |name: &str, ttl: Duration| {
@@ -80,12 +78,11 @@ pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
     }
 }
 
-/// Some take the TTL for a limit.
+/// A hint for users who mistake the TTL for a time limit on the command.
 fn limit(text: &OsStr) -> String {
     format!("To limit how long the command runs: -- timeout {} COMMAND", text.to_string_lossy())
 }
 
-/// How long to wait for the lock.
 pub fn wait_limit(nonblock: bool, wait: Option<&OsStr>, once_per: Option<Period>) -> Result<WaitLimit> {
     let given = optional_duration("--wait", wait)?;
     if nonblock {
@@ -97,7 +94,7 @@ pub fn wait_limit(nonblock: bool, wait: Option<&OsStr>, once_per: Option<Period>
         };
     }
     let limit = match given {
-        // Standing by behind this tick's run, for as long as the tick lasts.
+        // Wait for up to one period, to take over if the host that runs this tick dies.
         None if once_per.is_some() => once_per.map(Period::length),
         None => variable("REDLOCK_RUN_WAIT")
             .map(|text| environment_duration("REDLOCK_RUN_WAIT", &text))
@@ -120,15 +117,15 @@ pub fn slots(given: Option<&OsStr>) -> Result<u32> {
         .ok_or_else(|| usage(format!("--slots {}: a number from 1 to {MOST_SLOTS}", quote(text.as_bytes()))))
 }
 
-/// Who we are, for `status` and for runs that wait.
+/// Describes this process for `status` and for waiting runs.
 #[must_use]
 pub fn holder(program: &str, note: Option<&str>) -> Holder {
     let host = nix::unistd::gethostname().unwrap_or_default();
     Holder::new(&user(), &host.to_string_lossy(), std::process::id(), program, note)
 }
 
-/// The user's name: from the environment, as cron and login set it, since the system's user database
-/// may be slow (and costs more than the lock itself).
+/// Prefers the name that cron and login put in the environment: a lookup in the user database can be slow, and costs
+/// more than taking the lock.
 fn user() -> String {
     let uid = nix::unistd::geteuid();
     let named =

@@ -1,4 +1,4 @@
-//! Who we are to a Redis: what is nearer to the command line wins.
+//! Chooses the credentials for a Redis. The command line takes precedence over the environment.
 
 use super::files::Files;
 use super::settings::{self, Settings};
@@ -11,13 +11,13 @@ use crate::stderr::reason;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-/// The same credentials with this password; `origin` says where it stands.
+/// Sets the password. `origin` names its source, for error messages.
 pub(super) fn with_password(credentials: Credentials, password: Vec<u8>, origin: &str) -> Credentials {
     let doubt = doubt(&password);
     Credentials { password: Some(password), origin: escape(origin.as_bytes()), doubt, ..credentials }
 }
 
-/// Who we are at an address of the settings file, which has said `credentials`.
+/// Replaces the password with the one from the settings file, if there is one.
 pub(super) fn from_settings(settings: &Settings, credentials: Credentials) -> Credentials {
     match settings.get("REDLOCK_RUN_PASSWORD") {
         Some(Given { origin, value, .. }) => with_password(credentials, value.into_vec(), &origin),
@@ -25,7 +25,7 @@ pub(super) fn from_settings(settings: &Settings, credentials: Credentials) -> Cr
     }
 }
 
-/// Who we are at this address. One that was given by an option counts more than the environment.
+/// The credentials for `address`. If it came from `--url` (`by_option`), its password overrides the environment's.
 pub(super) fn credentials(
     args: &ServerArgs,
     address: &Address,
@@ -72,10 +72,10 @@ fn password_from(file: &Path, files: &mut Files) -> Result<Vec<u8>> {
     password(text.to_vec()).ok_or_else(|| wrong("empty".into()))
 }
 
-/// A password has fewer bytes: more is some other file.
+/// A larger file cannot be a password file.
 const LONGEST: usize = 64 * 1024;
 
-/// The file that holds the password, if not only its owner can read it.
+/// Returns the file that holds the password if its group or other users have access to it.
 #[must_use]
 pub fn loose_password_file(args: &ServerArgs) -> Option<PathBuf> {
     use std::os::unix::fs::PermissionsExt;

@@ -1,19 +1,18 @@
-//! Arguments and environment to values of the layers below, with the rules that span several options.
+//! Turns arguments and environment into validated settings, and checks the rules that span several options.
 //!
-//! Precedence: option, then environment, then default; the address of Redis also comes from the settings
-//! file. A value that cannot be read as its option's type ends with 64; values that are each fine but
-//! contradict, and whatever is wrong in a file or an environment variable, with 78.
+//! Precedence: option, then environment, then default; the Redis address can also come from the settings file. An
+//! invalid option value exits with 64. Conflicting options, and errors in a file or environment variable, exit with 78.
 //!
 //! | file | |
 //! |---|---|
 //! | `run` | all settings of a run |
-//! | `lock` | what any command says of a lock: key, TTL, wait, note |
+//! | `lock` | settings shared by runs and verbs: key, TTL, wait, note |
 //! | `command` | whether the command can be started |
-//! | `server` | which Redis |
-//! | `login`, `tls` | who we are there; certificates |
-//! | `unnamed` | whether the name of the Redis got lost on the way here |
+//! | `server` | Redis addresses and timeouts |
+//! | `login`, `tls` | credentials; certificates |
+//! | `unnamed` | whether sudo or su may have dropped the address |
 //! | `settings` | the settings file |
-//! | `files`, `values` | files that may change; what a text means |
+//! | `files`, `values` | cache of files that may change; parsing of values |
 
 mod command;
 mod files;

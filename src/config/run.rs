@@ -18,55 +18,50 @@ use std::time::Duration;
 
 const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(10);
 
-/// Below it hosts cannot be told from ticks.
+/// With a shorter period, a late host looks like the next scheduled run.
 const SHORTEST_PERIOD: Duration = Duration::from_secs(1);
 
-/// Scripts in Redis count in doubles, which hold whole numbers up to this.
+/// Lua numbers in Redis are doubles, which represent integers exactly up to this value.
 const LARGEST_NUMBER: u64 = 1 << 53;
 
-/// How much is said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verbosity {
-    /// Faults and lost locks.
+    /// Print only errors and lost locks.
     Quiet,
-    /// Also who we wait for.
+    /// Also print who holds the lock.
     Normal,
-    /// Also what goes well.
+    /// Also print successful steps.
     Verbose,
 }
 
-/// A run, as it is to be carried out.
 pub struct RunConfig {
-    /// The lock.
     pub options: LockOptions,
-    /// The address came from nowhere: the default.
+    /// No address is configured, so the default is used.
     pub default_url: bool,
     /// `--once-per` is ignored, since the line was typed on a terminal.
     pub by_hand: bool,
-    /// How long to wait before the lock is asked for, so that not all hosts do so at once.
+    /// The random delay of `--splay` before the first attempt.
     pub delay: Duration,
-    /// By which the command is known again on other hosts.
+    /// A hash of the command line, to compare it with the command that another host ran.
     pub command_number: u64,
-    /// Whether something of this run stays in Redis.
+    /// False with `--no-trace`.
     pub keeps_records: bool,
-    /// Program and arguments. The job may need them for as long as there is this process.
+    /// Program and arguments. Leaked, because the job may need them until this process exits.
     pub argv: &'static [CString],
-    /// Status when the lock is held.
+    /// The exit status if the lock is busy.
     pub conflict: u8,
-    /// Whether the end of the lease ends the job.
+    /// False with `--on-lost warn`.
     pub stops_on_loss: bool,
-    /// For what is left of a stopped job.
+    /// How long the remaining processes of a stopped job may run before they get KILL.
     pub kill_after: Duration,
-    /// In place of TERM.
+    /// The signal that asks the job to end; TERM by default.
     pub signal: i32,
-    /// Whether there is a guard.
     pub guarded: bool,
-    /// How much is said.
     pub verbosity: Verbosity,
 }
 
 impl RunConfig {
-    /// Reads and checks everything, and looks for the command, before anything is done. Also gives the Redis.
+    /// Validates all settings and looks up the command. Also returns the nodes, not yet connected.
     pub fn new(args: &RunArgs) -> Result<(Self, Nodes)> {
         let key = key(args.key.as_deref())?;
         let command = command(args)?;
@@ -139,7 +134,8 @@ fn verbosity(args: &OutputArgs) -> Result<Verbosity> {
     }
 }
 
-/// The period, and whether it is ignored because a person typed the line: tonight's scheduled run must still take place.
+/// Returns the period, and whether `--once-per` is ignored because the command was typed on a terminal: a manual run
+/// must not replace the scheduled one.
 fn once_per(args: &RunArgs) -> Result<(Option<Period>, bool)> {
     let Some(period) = optional_duration("--once-per", args.once_per.as_deref())? else {
         return Ok((None, false));
@@ -157,12 +153,12 @@ fn once_per(args: &RunArgs) -> Result<(Option<Period>, bool)> {
     Ok(((!by_hand).then(|| Period::new(period)), by_hand))
 }
 
-/// The longest delay of a run, so that it still belongs to its tick. None for a run by hand.
+/// The maximum delay, limited so that the run stays within its tick. Zero for a manual run.
 fn splay(args: &RunArgs, once_per: Option<Period>) -> Result<Duration> {
     let Some(splay) = optional_duration("--splay", args.splay.as_deref())? else { return Ok(Duration::ZERO) };
     if args.once_per.is_none() {
         return Err(contradiction("--splay without --once-per")
-            .hint("without it each host would only run the command at another time"));
+            .hint("add --once-per, or every host still runs the command, only at a different time"));
     }
     match once_per {
         Some(period) if splay > period.length() / 4 => Err(contradiction(format!(
@@ -175,7 +171,6 @@ fn splay(args: &RunArgs, once_per: Option<Period>) -> Result<Duration> {
     }
 }
 
-/// The number of a run that steps aside for newer ones.
 fn newest(args: &RunArgs) -> Result<Option<u64>> {
     let Some(text) = &args.newest else { return Ok(None) };
     let others = [
@@ -194,10 +189,9 @@ fn newest(args: &RunArgs) -> Result<Option<u64>> {
     })
 }
 
-/// Whether somebody at a terminal has typed this. A terminal alone does not tell: CI services have one, and so do containers
-/// with `tty: true`, where every job of a crond finds it as its standard input. But a shell gives each typed line a process
-/// group of its own, and the terminal to that group. A crond gives it to none, and a service that starts jobs leaves them
-/// in the group that leads the session.
+/// Whether the command was typed in an interactive shell. Having a terminal is not enough: CI jobs have one, and so do
+/// cron jobs in a container with `tty: true`. But a shell puts each command line in a new foreground process group,
+/// whereas cron jobs are never in the foreground and a service leaves its jobs in the session leader's group.
 fn is_typed() -> bool {
     let group = nix::unistd::getpgrp();
     let has_terminal = nix::unistd::tcgetpgrp(std::io::stdin()).is_ok_and(|foreground| foreground == group);
@@ -206,7 +200,8 @@ fn is_typed() -> bool {
     has_terminal && !is_in_leaders_group && variable("CI").is_none()
 }
 
-/// Inside a run it is that run's, which may share it; else a random one, so that a crowd spreads.
+/// The index of the slot to try first: the outer run's, which this run may share, or else a random one to spread
+/// competing runs.
 fn first_slot(slots: u32) -> usize {
     let outer = variable("REDLOCK_RUN_SLOT").and_then(|slot| slot.to_str()?.parse().ok());
     let slot = outer.filter(|slot| (1..=slots).contains(slot)).unwrap_or_else(|| random_below(slots) + 1);

@@ -1,4 +1,4 @@
-//! Where the Redis is and who we are there.
+//! Builds the Redis nodes from the configured addresses, credentials and TLS settings.
 
 use super::files::Files;
 use super::login::{credentials, from_settings, with_password};
@@ -17,18 +17,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// This host's own Redis.
 pub const DEFAULT_URL: &str = "redis://127.0.0.1:6379/0";
 const DEFAULT_CONNECT: Duration = Duration::from_secs(2);
 const DEFAULT_COMMAND: Duration = Duration::from_secs(1);
 
-/// Longest network timeout that makes sense.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The port of a Sentinel whose address names none.
+/// The default port of a Sentinel.
 const SENTINEL_PORT: u16 = 26379;
 
-/// The nodes to use; also whether it is the default one because nothing was said.
+/// Returns the nodes, and whether [`DEFAULT_URL`] is used because no address is configured.
 pub fn nodes(args: &ServerArgs) -> Result<(Nodes, bool)> {
     let mut files = Files::default();
     let timeouts = Timeouts {
@@ -45,8 +43,8 @@ pub fn nodes(args: &ServerArgs) -> Result<(Nodes, bool)> {
     Ok((nodes, is_default))
 }
 
-/// Reads everything again whenever a file has changed. What cannot be used, or names other servers, changes nothing: a file
-/// may be half written, and the lock is where it is.
+/// Returns a callback that reloads the settings when a file has changed. It ignores new settings that are invalid (the
+/// file may be half written) or that name other servers (the lock cannot move).
 fn renewal(args: ServerArgs, timeouts: Timeouts, files: Files, first: Vec<Access>) -> Renewal {
     let names = |nodes: &[Access]| nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>();
     let known = Mutex::new((files, first));
@@ -85,15 +83,15 @@ fn access(args: &ServerArgs, timeouts: Timeouts, files: &mut Files) -> Result<(V
     address.credentials = from_settings(&found.settings, address.credentials);
     address.endpoint = Endpoint::Master(master.clone());
     let node = access(address, Source::Environment)?;
-    // Who we are to the Sentinels stands in their addresses; everything else is about the master.
+    // Sentinels use only the credentials in their URLs; all other credentials are for the master.
     let of_sentinel = |address| Access { tls: tls.clone(), ..Access::plain(address) };
     let nodes = found.addresses.into_iter().map(of_sentinel).collect();
     let find_master = Some(Sentinels { master, nodes, timeouts }.finder());
     Ok((vec![Access { find_master, ..node }], is_default))
 }
 
-/// The name of a master, and an address that says everything else: `mymaster`, with TLS if the Sentinels speak it and with
-/// their database; or `rediss://USER@mymaster/3`.
+/// Parses `--sentinel` into the master's name and connection settings. A plain name inherits TLS and database from the
+/// first Sentinel's address; a URL such as `rediss://USER@mymaster/3` sets its own.
 fn master_named(given: &Given, sentinels: &[Address]) -> Result<(String, Address)> {
     let wrong = |reason: &str| {
         contradiction(format!("{}: {reason}", given.place)).hint("as in mymaster or rediss://USER@mymaster/0")
@@ -115,27 +113,24 @@ fn master_named(given: &Given, sentinels: &[Address]) -> Result<(String, Address
     }
 }
 
-/// Where a value came from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Option,
-    /// Or the settings file.
+    /// An environment variable or the settings file.
     Environment,
     Default,
 }
 
-/// The addresses, and what goes with them.
 struct Servers {
     addresses: Vec<Address>,
-    /// With `--sentinel`: the addresses are those of the Sentinels, and this is the name of the master, and what else is
-    /// known of it.
+    /// With `--sentinel`: the master's name and connection settings. `addresses` then lists the Sentinels.
     master: Option<(String, Address)>,
     source: Source,
-    /// Those of the file, if it has named the addresses.
+    /// Empty unless the addresses came from the settings file.
     settings: Settings,
 }
 
-/// What names the Redis, and what else the settings file says if it is that.
+/// Returns the unparsed addresses and their source, plus the file's other settings if that source is the file.
 fn named(args: &ServerArgs, files: &mut Files) -> Result<(Vec<Given>, Source, Settings)> {
     let by_variable = |name| variable(name).map(|value| Given::by(name, value));
     let nothing = Settings::default;
@@ -168,7 +163,7 @@ fn addresses(args: &ServerArgs, files: &mut Files) -> Result<Servers> {
         found.settings.or("--sentinel", args.sentinel.as_deref(), "REDLOCK_RUN_SENTINEL").is_some();
     let port = if of_sentinels { SENTINEL_PORT } else { DEFAULT_PORT };
     for Given { place, origin, value } in given {
-        // The text is never shown: it may hold a password.
+        // Never print the address: it may contain a password.
         let text = value.to_str().ok_or_else(|| wrong(format!("{place}: not valid UTF-8")))?;
         let texts = split_addresses(text);
         if texts.is_empty() {

@@ -1,7 +1,7 @@
-//! The settings file: the Redis of this host's runs, where neither they nor their environment name one.
+//! The settings file, which names the Redis when neither `--url` nor `REDLOCK_RUN_URL` does.
 //!
-//! Made for many crontabs, since cron does not read a shell's `export`. The file holds what is the same for
-//! all runs: an address, and what is needed to use it. TTL, wait and note belong to one job, and stand with it.
+//! It exists for cron jobs, which do not inherit a shell's variables. It holds only what all runs share: the address
+//! and its connection settings. TTL, wait and note are set per job.
 
 use super::files::Files;
 use super::values::{Given, Result, comments, unquoted, variable};
@@ -16,10 +16,9 @@ use std::path::Path;
 /// The file, unless `REDLOCK_RUN_CONFIG` names another.
 pub const SETTINGS_FILE: &str = "/etc/redlock-run.conf";
 
-/// Names the Redis, there and in the environment.
 pub(super) const URL: &str = "REDLOCK_RUN_URL";
 
-/// What can be set there. All of it is about one Redis, and no other may get to see it.
+/// The valid names. These settings apply only to the file's own address, so its credentials never go to another server.
 const NAMES: [&str; 7] = [
     URL,
     "REDLOCK_RUN_PASSWORD",
@@ -30,12 +29,11 @@ const NAMES: [&str; 7] = [
     "REDLOCK_RUN_SENTINEL",
 ];
 
-/// What the file says of a Redis.
 #[derive(Default)]
 pub struct Settings(Vec<(&'static str, Given)>);
 
 impl Settings {
-    /// Reads its text; `file` is its name for messages.
+    /// `file` is the file name for error messages.
     pub fn parse(text: &[u8], file: &str) -> Result<Self> {
         let mut settings = Self::default();
         // Very old editors end a line with a carriage return alone.
@@ -53,7 +51,7 @@ impl Settings {
                 Some((*name, value.trim_ascii_start()))
             });
             let Some((name, value)) = setting else {
-                // For a later release, in a file that hosts with both share.
+                // Skip an unknown `-NAME=VALUE`, so that older and newer releases can share one file.
                 if is_optional && line.contains(&b'=') {
                     continue;
                 }
@@ -69,33 +67,32 @@ impl Settings {
             }
         }
         match settings.0.first() {
-            Some((name, _)) if settings.get(URL).is_none() => {
-                Err(contradiction(format!("{file}: {name} without {URL}"))
-                    .hint("it is only used for the address beside it: add REDLOCK_RUN_URL=ADDRESS"))
-            }
+            Some((name, _)) if settings.get(URL).is_none() => Err(contradiction(format!(
+                "{file}: {name} without {URL}"
+            ))
+            .hint("this setting applies only to an address in the same file: add REDLOCK_RUN_URL=ADDRESS")),
             _ => Ok(settings),
         }
     }
 
-    /// What was said under a name: by the option; else by the file, if the addresses are its own; else by the environment.
+    /// Returns the value `given` for `option`, else the setting `name` from this file, else from the environment.
     pub(super) fn or(&self, option: &str, given: Option<&OsStr>, name: &str) -> Option<Given> {
         let by_option = given.map(|value| Given::by(option, value.to_owned()));
         let by_variable = || variable(name).map(|value| Given::by(name, value));
         by_option.or_else(|| self.get(name)).or_else(by_variable)
     }
 
-    /// What was given under this name last.
+    /// If `name` is set more than once, the last value wins.
     pub(super) fn get(&self, name: &str) -> Option<Given> {
         self.0.iter().rev().find(|(other, _)| *other == name).map(|(_, given)| given.clone())
     }
 }
 
-/// Where it is.
 pub(super) fn file() -> OsString {
     variable("REDLOCK_RUN_CONFIG").unwrap_or_else(|| SETTINGS_FILE.into())
 }
 
-/// Reads the file. One that is not there names nothing, unless somebody asked for it.
+/// A missing file counts as empty, unless `REDLOCK_RUN_CONFIG` names a path other than the default.
 pub(super) fn read(files: &mut Files) -> Result<Settings> {
     let file = file();
     let shown = escape(file.as_bytes());
@@ -109,8 +106,8 @@ pub(super) fn read(files: &mut Files) -> Result<Settings> {
     }
 }
 
-/// A value without the quotes around it, and without a comment behind it where that cannot be a part of it: behind quotes,
-/// and where there is no secret.
+/// Strips quotes and a trailing comment. A password (`is_plain` is false) may contain ` #`, so there a comment is
+/// recognised only after a closing quote.
 fn without_comment(value: &[u8], is_plain: bool) -> &[u8] {
     let mut before = comments(value).map(|at| value[..at].trim_ascii_end());
     let first = before.clone().next().filter(|_| is_plain);

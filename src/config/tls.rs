@@ -1,4 +1,4 @@
-//! The files that TLS needs.
+//! Loads the certificates and the private key for TLS.
 
 use super::files::Files;
 use super::settings::Settings;
@@ -12,8 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Where systems keep the authorities that they trust, all in one file. (Some have a file for each as well; to read those
-/// takes longer than a whole run.)
+/// The usual paths of the system's CA bundle. (Some systems also have one file per CA, but reading those takes longer
+/// than a whole run.)
 const SYSTEM: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -21,7 +21,7 @@ const SYSTEM: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// How TLS is spoken, if an address wants it.
+/// Returns the TLS settings if any address uses TLS (`is_used`).
 pub(super) fn read(
     args: &ServerArgs,
     is_used: bool,
@@ -86,7 +86,7 @@ fn certificates(file: &Given, files: &mut Files) -> Result<Vec<CertificateDer<'s
 fn unreadable(file: &Given, error: &pem::Error, wanted: &str) -> UserError {
     let reason = match error {
         pem::Error::Io(error) => crate::stderr::reason(error),
-        _ => format!("there is not {wanted} in it"),
+        _ => format!("the file does not contain {wanted}"),
     };
     contradiction(format!("{} {}: {reason}", file.place, quote(file.value.as_bytes()))).hint(
         doubt(file.value.as_bytes())
@@ -94,13 +94,13 @@ fn unreadable(file: &Given, error: &pem::Error, wanted: &str) -> UserError {
     )
 }
 
-/// The authorities that this system trusts.
+/// Loads the system's CA bundle.
 fn system(files: &mut Files) -> Result<Vec<CertificateDer<'static>>> {
     let named = variable("SSL_CERT_FILE");
     let file = named.or_else(|| SYSTEM.iter().find(|file| Path::new(file).exists()).map(Into::into));
     match file {
         Some(value) => certificates(&Given::by("the certificates of this system", value), files),
-        None => Err(contradiction("this system has no certificates of authorities")
+        None => Err(contradiction("this system has no CA certificates")
             .hint("install ca-certificates, or name the server's authority with --cacert FILE")),
     }
 }

@@ -1,12 +1,12 @@
-//! Nobody has named a Redis: then it is this host's own, unless the name got lost on the way here.
+//! Decides whether it is safe to fall back to the local Redis when no address is configured.
 
 use super::settings::SETTINGS_FILE;
 use super::values::{Result, raw_variable};
 use crate::exit_status::contradiction;
 use std::fs;
 
-/// Refuses to go on where the caller may well have named a Redis: programs that change the user start with an empty
-/// environment. The lock would be taken on this host alone, and another host would run the same job.
+/// Fails under sudo and similar programs, which clear the environment and may have dropped the caller's
+/// `REDLOCK_RUN_URL`. The run would then lock in the local Redis, and another host could run the same job.
 pub(super) fn check_that_no_name_was_lost() -> Result<()> {
     let is_set = |names: &[&str]| names.iter().any(|name| raw_variable(name).is_some());
     let (program, cure) = if is_set(&["SUDO_USER", "SUDO_UID", "SUDO_COMMAND"]) {
@@ -22,12 +22,12 @@ pub(super) fn check_that_no_name_was_lost() -> Result<()> {
     };
     let fact = format!("no Redis is named, and {program} does not pass on the REDLOCK_RUN_URL of its caller");
     Err(contradiction(fact).hint(format!(
-        "{cure}REDLOCK_RUN_URL=redis://HOST in {SETTINGS_FILE}; for this host's own: --url 127.0.0.1"
+        "{cure}REDLOCK_RUN_URL=redis://HOST in {SETTINGS_FILE}; for the local Redis: --url 127.0.0.1"
     )))
 }
 
-/// Whether `su -` is among the processes above this one. It leaves nothing in the environment; without the `-` it leaves
-/// all of it.
+/// Whether `su -` is an ancestor of this process. Unlike sudo it sets no variable to detect it by. Plain `su` is
+/// harmless, because it keeps the environment.
 fn is_in_login_of_su() -> bool {
     let mut pid = std::os::unix::process::parent_id();
     while pid > 1 {
@@ -42,7 +42,7 @@ fn is_in_login_of_su() -> bool {
     false
 }
 
-/// `-`, `-l`, also among other letters, and `--login`.
+/// Whether this argument of su requests a login shell: `-`, `--login` or `-l`, also combined as in `-lc`.
 fn is_for_a_login(word: &[u8]) -> bool {
     match word {
         b"-" | b"--login" => true,

@@ -1,8 +1,8 @@
-//! What a text means, wherever it comes from: an option, a variable, the settings file or a file of its own.
+//! Cleans up and parses values from options, environment variables and files.
 //!
-//! Files have the line ends and byte order marks of the editor that saved them, and `docker run --env-file` gives a value
-//! with its quotes. Nobody means any of that, so it is taken off. In a password it might be meant: there it stays, and is
-//! named when Redis refuses the password.
+//! Editors add line endings and byte order marks, and `docker run --env-file` keeps the quotes around a value, so these
+//! are stripped. Quotes and spaces may be part of a password: there they are kept, and a hint points them out if Redis
+//! rejects the password.
 
 use crate::duration;
 use crate::escape::quote;
@@ -15,34 +15,34 @@ pub(super) type Result<T> = std::result::Result<T, UserError>;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// A value that somebody has given.
+/// A setting's value and its source.
 #[derive(Clone, Debug)]
 pub(super) struct Given {
-    /// Where, for messages: the name of an option or a variable, behind that of the file and the line.
+    /// For messages: the option or variable name, preceded by file and line if it is from the settings file.
     pub(super) place: String,
-    /// The file, or else the option or variable.
+    /// The name of the settings file if the value is from there, else of the option or variable.
     pub(super) origin: String,
     pub(super) value: OsString,
 }
 
 impl Given {
-    /// By an option, or by a variable of the environment.
+    /// A value from the option or environment variable `name`.
     pub(super) fn by(name: &str, value: OsString) -> Self {
         Self { place: name.to_owned(), origin: name.to_owned(), value }
     }
 }
 
-/// An environment variable that says something, as it was set.
+/// An environment variable, unchanged. Empty counts as unset.
 pub(super) fn raw_variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// An environment variable that says something.
+/// An environment variable without surrounding white space and quotes. Empty counts as unset.
 pub(super) fn variable(name: &str) -> Option<OsString> {
     raw_variable(name).map(|value| bare(&value)).filter(|value| !value.is_empty())
 }
 
-/// What a file holds, in UTF-8 and without a byte order mark.
+/// Strips a byte order mark, and converts the text to UTF-8 if the mark indicates UTF-16.
 pub(super) fn decoded(bytes: Vec<u8>) -> Vec<u8> {
     let utf_16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
@@ -65,38 +65,38 @@ pub(super) fn bare(value: &OsStr) -> OsString {
     OsString::from_vec(unquoted(value).unwrap_or(value).to_vec())
 }
 
-/// What stands between two quotes of the same kind, if there are any.
+/// The text inside the quotes, if `value` is enclosed in a matching pair.
 pub(super) fn unquoted(value: &[u8]) -> Option<&[u8]> {
     let between = |quote: &[u8]| value.strip_prefix(quote)?.strip_suffix(quote);
     between(b"\"").or_else(|| between(b"'"))
 }
 
-/// Where a comment may begin: at white space in front of a `#`.
+/// The offsets at which a trailing comment may begin: white space followed by `#`.
 pub(super) fn comments(value: &[u8]) -> impl Iterator<Item = usize> + Clone {
     let begins = |at: &usize| matches!(value[*at..], [b' ' | b'\t', b'#', ..]);
     (0..value.len()).filter(begins)
 }
 
-/// What may have got into a value without being meant, and what to do about it.
+/// Returns a hint if `value` contains a likely mistake, such as a trailing comment or quotes.
 pub(super) fn doubt(value: &[u8]) -> Option<&'static str> {
     if value.windows(10).any(|part| part == b",password=") {
         Some("write it as rediss://:PASSWORD@HOST:6380")
     } else if comments(value).next().is_some() {
         Some(
-            "there is a ' #' in it: a value reaches to the end of its line, so put the comment on a line of its own",
+            "the value contains ' #': a value extends to the end of its line, so put the comment on a line of its own",
         )
     } else if unquoted(value).is_some() {
-        Some("it begins and ends with a quotation mark, which counts as a part of it: take them off")
+        Some("the quotation marks at both ends count as part of the value: remove them")
     } else if value.contains(&b'\n') {
-        Some("it has several lines, and all of them count: leave only the password there")
+        Some("the value has several lines, and all of them are used: keep only the password")
     } else if value.trim_ascii() != value {
-        Some("it begins or ends with white space, which counts as a part of it: take that off")
+        Some("leading or trailing white space counts as part of the value: remove it")
     } else {
         None
     }
 }
 
-/// A password, byte for byte, but for its line end and the empty lines around it. `None`: there is nothing else.
+/// Strips only the line ending and surrounding blank lines from a password. `None` if nothing is left.
 pub(super) fn password(value: Vec<u8>) -> Option<Vec<u8>> {
     let value = decoded(value);
     let lines: Vec<&[u8]> = value.split(|byte| *byte == b'\n').collect();
@@ -106,18 +106,15 @@ pub(super) fn password(value: Vec<u8>) -> Option<Vec<u8>> {
     Some(text.strip_suffix(b"\r").unwrap_or(&text).to_vec())
 }
 
-/// An option's value.
 pub(super) fn option_duration(name: &str, text: &OsStr) -> Result<Duration> {
     read_duration(text)
         .map_err(|reason| usage(format!("{name} {}: {reason}", quote(text.as_bytes()))).hint(duration::HINT))
 }
 
-/// An option's value, if it was given.
 pub fn optional_duration(name: &str, text: Option<&OsStr>) -> Result<Option<Duration>> {
     text.map(|text| option_duration(name, text)).transpose()
 }
 
-/// The value of a variable.
 pub(super) fn environment_duration(name: &str, text: &OsStr) -> Result<Duration> {
     read_duration(text).map_err(|reason| {
         contradiction(format!("{name} {}: {reason}", quote(text.as_bytes()))).hint(duration::HINT)
@@ -130,8 +127,8 @@ fn read_duration(text: &OsStr) -> std::result::Result<Duration, String> {
     duration::parse(text).map_err(|error| error.to_string())
 }
 
-/// The addresses in one text. Between two of them stands white space, or a comma in front of a scheme. Both can also stand
-/// in a password or in a socket's path, so the text is split only where another address begins.
+/// Splits a list of addresses at white space, or at a comma before a scheme. Both can also occur in a password or a
+/// socket path, so the text is split only where another address begins.
 pub(super) fn split_addresses(text: &str) -> Vec<&str> {
     let separates = |c: char| c.is_whitespace() || c == ',';
     let text = text.trim_matches(separates);
@@ -156,7 +153,7 @@ fn has_scheme(text: &str) -> bool {
     })
 }
 
-/// Whether `rest`, behind the address `before` and white space, begins with a host or a socket's path.
+/// Whether `rest`, which follows the address `before` and white space, begins with a host or a socket path.
 fn begins_without_scheme(before: &str, rest: &str) -> bool {
     let mut words = rest.split_whitespace();
     let word = words.clone().next().unwrap_or_default();
@@ -173,7 +170,7 @@ fn begins_without_scheme(before: &str, rest: &str) -> bool {
     let has_port =
         word.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok());
     let is_path = ["/", "./", "../"].iter().any(|start| word.starts_with(start));
-    // What may go on with any word.
+    // A query value or an unfinished socket path may contain spaces, so a plain word continues it.
     let goes_on = match place.split_once('?') {
         Some((_, query)) => !query.rsplit('&').next().unwrap_or_default().starts_with("db="),
         None => is_socket && ![".sock", ".socket"].iter().any(|end| place.ends_with(end)),

@@ -22,16 +22,16 @@ pub(crate) struct RunReport<'a> {
     pub(crate) job: i32,
     /// When the lock was taken.
     started: BootTime,
-    /// As it was granted or extended last.
+    /// The most recently granted or renewed lease.
     pub(crate) lease: Lease,
-    /// Why the last try to extend it has failed.
+    /// The error of the last renewal, if it failed.
     trouble: Option<String>,
     /// It is certain that the lock is not ours any more.
     pub(crate) lost: bool,
-    /// `redlock-run stop` has asked for the end of the job; and whether the job knows.
+    /// `redlock-run stop` has asked to end the job.
     stop_requested: bool,
     stop_signal_sent: bool,
-    /// The lease ran out, and nobody knows who has the lock. The job goes on.
+    /// The lease expired and the lock's current holder is unknown. The job keeps running.
     lapsed: bool,
 }
 
@@ -50,16 +50,16 @@ impl<'a> RunReport<'a> {
         }
     }
 
-    /// Whether the job has to get the signal that `redlock-run stop` has asked for.
+    /// Whether the signal for `redlock-run stop` still has to be sent to the job.
     pub(crate) const fn is_to_stop(&self) -> bool {
         self.stop_requested && !self.stop_signal_sent && !self.lost
     }
 
-    /// The job has got that signal.
+    /// Records and reports that the stop signal was sent.
     pub(crate) fn tell_stopped(&mut self) {
         self.stop_signal_sent = true;
         let (program, key) = (self.program(), self.config.options.key());
-        say(&format!("asked {program} to end, as redlock-run stop {key} wants"));
+        say(&format!("asked {program} to end, as requested by redlock-run stop {key}"));
     }
 
     pub(crate) fn handle(&mut self, event: LeaseEvent) {
@@ -72,7 +72,7 @@ impl<'a> RunReport<'a> {
                 }
             }
             LeaseEvent::Failing(fault, tries) => {
-                // The first failure is mostly an idle connection that was cut, and the next try succeeds.
+                // Skip the first failure: usually an idle connection was closed, and the retry succeeds.
                 if tries == 2 && self.config.verbosity > Verbosity::Quiet {
                     say(&format!("cannot renew lock {key} ({fault}); trying again"));
                 }
@@ -100,11 +100,11 @@ impl<'a> RunReport<'a> {
         }
     }
 
-    /// The job was told to end because its lease runs out or the lock is lost.
+    /// Reports that the job is being stopped because its lease is expiring or the lock is lost.
     pub(crate) fn tell_lease_ends(&self) {
         let trouble = self.trouble.as_deref().unwrap_or("this process could not run");
         if self.lost {
-            // That was told when it was heard.
+            // `handle` reports the loss.
         } else if BootTime::now() < self.lease.valid_until {
             let (key, silent, consequence) = (self.config.options.key(), self.silent(), self.consequence());
             let of_lease = format!("of its {} lease ({trouble})", show(self.config.options.timing.ttl()));
@@ -125,11 +125,11 @@ impl<'a> RunReport<'a> {
         say(&format!("{fact}; ending {} before the lock is released", self.program()));
     }
 
-    /// Prints how the run ended, and gives its status.
+    /// Prints how the run ended, and returns its exit status.
     ///
     /// | the job | the lock | status |
     /// |---|---|---|
-    /// | was ended with its lease | | 79; a message has the job's own |
+    /// | was stopped because the lease ended | | 79; the job's own status is printed |
     /// | ended by itself with 0 | is lost | 79 |
     /// | ended by itself otherwise | | the job's own |
     /// | could not be executed | | 126, 127 |
@@ -138,7 +138,7 @@ impl<'a> RunReport<'a> {
         if !matches!(end.reason, EndReason::NeverStarted | EndReason::NoGuard) {
             self.tell_released(released);
         }
-        // If the release has found the lock, it was ours to the end.
+        // If the release succeeded, the lock was ours to the end.
         let lapsed = self.lapsed && released != Some(&Released::Yes);
         let lost = self.lost || lapsed || released == Some(&Released::Lost);
         let nothing_run = |fact: &str| format!("{fact} before the command could start; nothing was run");
@@ -163,10 +163,10 @@ impl<'a> RunReport<'a> {
             (EndReason::ExecFailed(errno), _) => {
                 let name = &self.config.options.holder.program;
                 let fact = match CannotRun::from_errno(errno) {
-                    // The command was there before the lock was taken.
+                    // The command existed before the lock was taken, so its interpreter may be what is missing.
                     CannotRun::NotFound => {
                         let name = quote(name.as_bytes());
-                        format!("{name}: it, or the interpreter that its first line names, was not found")
+                        format!("{name}: the command, or the interpreter in its #! line, was not found")
                     }
                     why @ CannotRun::NotExecutable(_) => cannot_run(OsStr::new(name), false, why).fact,
                 };
@@ -193,7 +193,7 @@ impl<'a> RunReport<'a> {
         status.into()
     }
 
-    /// A job may start a daemon. With flock(1), the daemon would keep the lock.
+    /// Reports processes that outlive the job, such as a daemon. Unlike with flock(1), they do not keep the lock.
     pub(crate) fn tell_left_behind(&self, count: usize) {
         if count > 0 {
             let processes = if count == 1 { "1 process".to_owned() } else { format!("{count} processes") };
@@ -203,7 +203,7 @@ impl<'a> RunReport<'a> {
 
     fn tell_released(&self, released: Option<&Released>) {
         let key = self.config.options.key();
-        // Redis may keep it for a hundredth longer: `valid_until` allows for clocks that differ.
+        // Redis may keep the key 1% longer, because `valid_until` allows for clock drift.
         let expires = || match self.lease.valid_until.after(BootTime::now()) {
             Duration::ZERO => "has expired by now".to_owned(),
             left => format!("expires in {}", show(left)),
@@ -232,7 +232,7 @@ impl<'a> RunReport<'a> {
         show(BootTime::now().after(self.started))
     }
 
-    /// For how long the lease was not extended.
+    /// The time since the lease was last renewed.
     fn silent(&self) -> String {
         show(BootTime::now().after(self.lease.since))
     }

@@ -19,24 +19,24 @@ use std::time::{Duration, Instant, SystemTime};
 /// A shorter wait is not worth a message.
 const FIRST: Duration = Duration::from_millis(400);
 
-/// When the message is repeated in a log; then every minute.
+/// In a log, the message is repeated after these times, and then every minute.
 const AGAIN: [Duration; 3] = [Duration::from_secs(10), Duration::from_secs(30), Duration::from_secs(60)];
 
-/// Prints why a run waits, while it does.
+/// Prints progress messages while a run waits for its lock.
 ///
 /// | standard error | printed |
 /// |---|---|
 /// | a terminal, while we are in its foreground | after 0.4 s, in a line that is kept up to date |
 /// | a log of a CI service, which sets `CI` | after 10 s, 30 s, and each minute |
-/// | anything else | an outage once, after 30 s, if the run waits for ever; nothing else: how the wait ended is told at its end |
+/// | anything else | only an outage, once, after 30 s, if the wait has no limit; the outcome is printed when the wait ends |
 /// | with `--verbose` | everything, from 0.4 s on |
 pub(super) struct Waiting<'a> {
     config: &'a RunConfig,
     started: Instant,
     form: Form,
-    /// What was told last: the holder or the fault.
+    /// The subject of the last message: the holder, or an empty string for an outage.
     told: Option<String>,
-    /// Since when Redis has not answered.
+    /// When the current outage began.
     away: Option<Instant>,
     next: Duration,
     showing: bool,
@@ -46,14 +46,13 @@ pub(super) struct Waiting<'a> {
 enum Form {
     /// One line, rewritten.
     Line,
-    /// A line for each piece of news.
+    /// A new line for each update.
     Log,
     /// Nothing but outages.
     Outages,
 }
 
 impl<'a> Waiting<'a> {
-    /// A wait that begins now.
     pub(super) fn new(config: &'a RunConfig) -> Self {
         let terminal = std::io::stderr().is_terminal();
         let (form, next) = if stderr::on_terminal() {
@@ -73,7 +72,7 @@ impl<'a> Waiting<'a> {
         self.started.elapsed()
     }
 
-    /// Tells why the run still waits. `false`: it must not wait, since an outer run holds the lock.
+    /// Prints why the run is still waiting. Returns `false` to end the wait if an outer run holds the lock.
     pub(super) fn handle(&mut self, progress: &Progress<'_>) -> bool {
         if !matches!(progress, Progress::Unavailable(_)) {
             self.away = None;
@@ -83,7 +82,7 @@ impl<'a> Waiting<'a> {
                 if outer_holder(&self.config.options, busy).is_some() {
                     return false;
                 }
-                // From the background the line would stand between what the user types.
+                // A background run stays silent, so as not to disturb the user's typing.
                 let may_tell = self.form != Form::Outages && !in_background();
                 if may_tell && self.is_due(holder(busy)) {
                     let line = self.waiting_line(busy);
@@ -100,7 +99,7 @@ impl<'a> Waiting<'a> {
                 self.away.get_or_insert_with(Instant::now);
                 let may_tell = self.form != Form::Outages
                     || self.told.is_none() && self.config.options.wait_limit == WaitLimit::Forever;
-                // One line for an outage, however its symptoms change.
+                // An outage is one subject, so a changing error text does not cause extra messages.
                 if may_tell && self.is_due(String::new()) {
                     say(&self.fault(why, "; trying again"));
                     self.showing = false;
@@ -117,7 +116,7 @@ impl<'a> Waiting<'a> {
         true
     }
 
-    /// Whether to tell now that the run waits for `subject`. A new one is told at once, but not in the first moments.
+    /// Whether a message about `subject` is due. After the first message, a change of subject is due at once.
     fn is_due(&mut self, subject: String) -> bool {
         let changed = self.told.as_ref().is_some_and(|told| *told != subject);
         let is_due = self.config.verbosity > Verbosity::Quiet && (changed || self.waited() >= self.next);
@@ -127,14 +126,14 @@ impl<'a> Waiting<'a> {
         is_due
     }
 
-    /// A fault of Redis, with its `consequence` before the hint.
+    /// Formats a fault, and inserts `consequence` before its hint.
     fn fault(&self, why: &Fault, consequence: &str) -> String {
         let text = fault(why, self.config.default_url);
         let (fact, hint) = text.split_at(text.find('\n').unwrap_or(text.len()));
         format!("{fact}{consequence}{hint}")
     }
 
-    /// The wait is over: prints how it ended, and gives the lock or the status. `signal`: the one that ended it.
+    /// Prints how the wait ended, and returns the lock or the exit status. `signal` is set if one interrupted the wait.
     pub(super) fn end(
         &mut self,
         outcome: Result<Held, NotAcquired>,
@@ -160,7 +159,7 @@ impl<'a> Waiting<'a> {
         })
     }
 
-    /// Tells which fault of Redis has prevented the run, and gives the status.
+    /// Prints the fault that prevented the run, and returns the exit status.
     fn give_up(&self, why: &Fault) -> Ending {
         let away = self.away.map(|since| since.elapsed()).filter(|away| *away >= Duration::from_secs(1));
         let lasted = away.map(|away| format!(" for {}", show(away))).unwrap_or_default();
@@ -200,7 +199,7 @@ impl<'a> Waiting<'a> {
         Ending::Code(config.conflict)
     }
 
-    /// Who holds the lock, and how long the run has waited. Not when the lease ends: that would read as "your turn in 29 s".
+    /// Names the holder and the time waited. Omits the lease's expiry, which would read as "your turn in 29 s".
     fn waiting_line(&self, busy: &Busy) -> String {
         let key = self.config.options.key();
         let limit = match self.config.options.wait_limit {
@@ -214,7 +213,7 @@ impl<'a> Waiting<'a> {
         }
     }
 
-    /// When to tell again although nothing changed.
+    /// The waiting time at which to repeat an unchanged message.
     fn following(&self) -> Duration {
         let waited = self.waited();
         AGAIN
@@ -230,21 +229,21 @@ fn in_background() -> bool {
     stderr.is_terminal() && tcgetpgrp(stderr) != Ok(getpgrp())
 }
 
-/// The pid of the run that holds the lock, if that run has started this one: each would wait for the other's end for ever.
-/// They share the lock unless a program between them (`sudo`, `env -i`) has cleared the environment.
+/// Returns the holder's pid if the holder started this run, in which case waiting would deadlock. Normally the two
+/// share the lock, but not if a program between them (`sudo`, `env -i`) has cleared the environment.
 fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
     let Seen::Run(holder) = Seen::parse(&busy.value) else { return None };
     (holder.host() == options.holder.host() && was_started_by(holder.pid, options.key().as_bytes()))
         .then_some(holder.pid)
 }
 
-/// Another run has done the work of this tick. `asked`: when this one was asked for.
+/// Reports that another run has already completed this tick, and returns the exit status.
 fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) -> Ending {
     let Some(period) = config.options.once_per else { return ExitStatus::Bug.into() };
     let (ours, theirs) = (&config.options.holder, &tick_record.holder);
     let differs = tick_record.command != config.command_number;
-    // On another host the same program with other arguments is the same crontab line: it has $(hostname) in it, or is just
-    // being changed. On this host it is another line, which would never run.
+    // If another host ran the same program with other arguments, assume the same crontab line: it may contain
+    // $(hostname), or a change is being rolled out. If this host did, two lines share the key and one would never run.
     if differs && (ours.program != theirs.program || ours.host() == theirs.host()) {
         say(&tick_of_another(config.options.key(), &ours.program, tick_record));
         return ExitStatus::Config.into();

@@ -1,4 +1,4 @@
-//! `acquire`: locks across the steps of a script or a CI job, where no one process lasts as long as they do.
+//! `acquire`: takes locks that span several steps of a script or CI job, and so outlive this process.
 
 use super::names::{Matches, find, read};
 use super::signals::UntilSignal;
@@ -13,7 +13,7 @@ use crate::messages;
 use crate::stderr::say;
 use anyhow::{Context, Result};
 
-/// Takes the locks and prints the token that releases them. Nobody renews them.
+/// Takes the locks and prints the token that releases them. The locks are not renewed.
 pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
     let ttl = config::ttl(args.ttl.as_deref())?;
     let wait_limit = config::wait_limit(args.nonblock, args.wait.as_deref(), None)?;
@@ -21,15 +21,15 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
     let names = read(&args.keys, |key| config::key(Some(key)))?;
     if names.may_be_several() && wait_limit == WaitLimit::Forever {
         let fact =
-            "several locks without a limit could wait for ever: for a job that itself waits for one of them";
+            "waiting for several locks without a time limit could deadlock with a job that needs two of them";
         return Err(usage(fact).hint("add --wait TIME, or --nonblock").into());
     }
     let (mut nodes, default_url) = config::nodes(&args.server)?;
     let mut signals = UntilSignal::new()?;
     let keys = match find(&mut nodes, &names, &mut signals) {
         Ok(Ok(Matches { unmatched: Some(pattern), .. })) => {
-            let fact = format!("no lock is like {}", quote(pattern));
-            return Err(usage(fact).hint("redlock-run status lists those that there are").into());
+            let fact = format!("no lock matches {}", quote(pattern));
+            return Err(usage(fact).hint("redlock-run status lists the known locks").into());
         }
         Ok(Ok(found)) => found.keys,
         Ok(Err(fault)) => return Ok(messages::gave_up(&fault, default_url)),
@@ -59,7 +59,7 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
         Ok(token) => {
             let printed = write(format!("{token}\n").as_bytes());
             if printed.is_err() {
-                // Nobody could ever release them.
+                // Without the token, the caller could not release the locks.
                 give_back(&mut nodes, keys.iter().map(|key| (key, token)));
             }
             printed.context("cannot write to standard output")?;

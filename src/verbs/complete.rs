@@ -1,4 +1,4 @@
-//! `complete`: what can stand at the cursor of a shell. The scripts in `completions/` ask, and know nothing themselves.
+//! `complete`: computes shell completions. The scripts in `completions/` only call this verb and show the result.
 
 use crate::child::signal_name;
 use crate::cli::{self, ServerArgs};
@@ -12,11 +12,11 @@ use std::fmt::Write;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
-/// Somebody waits at the keyboard: how long Redis may take to list the locks.
+/// The timeout for listing locks; short, because the user is waiting at the prompt.
 const QUICK: Duration = Duration::from_millis(500);
 
-/// `command N` where another program's line begins with word N (0 is redlock-run); `file`; or a line for each word that
-/// fits, with its explanation behind a tab. `words` ends with the one at the cursor.
+/// Completes the last of `words`. Returns `command N` if the wrapped command begins at word N (0 is redlock-run),
+/// `file` if a file name is expected, or else one candidate per line, with any description after a tab.
 pub(super) fn answer(words: &[String]) -> String {
     let whole = cli::command();
     let verb = words.first().filter(|_| words.len() > 1).and_then(|word| whole.find_subcommand(word));
@@ -53,7 +53,7 @@ pub(super) fn answer(words: &[String]) -> String {
     }
 }
 
-/// The option in a word without its first dash, if its value is the next word.
+/// Returns the option in `word` (given without its first dash) if it takes the next word as its value.
 fn option_that_wants_more<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let wants = |option: &&Arg| option.get_action().takes_values();
     if let Some(long) = word.strip_prefix('-') {
@@ -63,7 +63,7 @@ fn option_that_wants_more<'a>(command: &'a Command, word: &str) -> Option<&'a Ar
         };
         return command.get_arguments().find(named).filter(wants);
     }
-    // Letters in one word: the first that takes a value takes the rest, or the next word.
+    // In combined short options, the first that takes a value consumes the rest of the word, or else the next word.
     for (place, letter) in word.char_indices() {
         let option = command.get_arguments().find(|option| option.get_short() == Some(letter))?;
         if wants(&option) {
@@ -92,8 +92,8 @@ fn values(option: &Arg, current: &str) -> String {
     option.get_possible_values().iter().fold(String::new(), |list, value| list + value.get_name() + "\n")
 }
 
-/// The locks that begin like this; nothing where Redis is away or slow. Only names that every shell takes as they are: bash would
-/// carry out a command that stands in one.
+/// Lists the locks with this prefix; `None` if Redis is unreachable or slow. Omits names with shell metacharacters,
+/// because bash would execute a command embedded in one.
 fn locks(beginning: &str) -> Option<String> {
     let is_plain =
         |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/@%+,".contains(&byte));
@@ -152,7 +152,7 @@ mod tests {
     use super::answer;
 
     #[test]
-    fn the_command_begins_where_a_run_would_see_it() {
+    fn completion_finds_the_start_of_the_command_and_option_values() {
         for (line, expected) in [
             ("-k x ec", "command 3"),
             ("-k x -- ec", "command 4"),

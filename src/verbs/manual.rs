@@ -5,7 +5,7 @@ use anyhow::Result;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
-/// Sections that clap knows nothing of: title, and paragraphs; a paragraph with a tab is a tagged one.
+/// Title and text of the sections that clap does not generate. [`section`] describes the format.
 const SECTIONS: &[(&str, &str)] = &[
     ("DESCRIPTION", include_str!("man/description.txt")),
     ("EXIT STATUS", include_str!("man/exit_status.txt")),
@@ -24,7 +24,6 @@ const SECTIONS: &[(&str, &str)] = &[
 /// When the manual page was last changed in substance.
 const DATE: &str = "2026-12-17";
 
-/// The manual page.
 pub(super) fn man() -> Result<Vec<u8>> {
     let mut page = Vec::new();
     let command = cli::run_command()
@@ -33,7 +32,7 @@ pub(super) fn man() -> Result<Vec<u8>> {
         .after_long_help(None::<&str>);
     let man = Man::new(command).title("REDLOCK-RUN").section("1").date(DATE);
     man.render_title(&mut page)?;
-    // Whoever copies an address or an option must not get a hyphen with it.
+    // Turn off hyphenation, so that addresses and options can be copied intact.
     Roff::new().control("nh", []).control("ad", ["l"]).to_writer(&mut page)?;
     man.render_name_section(&mut page)?;
     synopsis().to_writer(&mut page)?;
@@ -48,7 +47,7 @@ pub(super) fn man() -> Result<Vec<u8>> {
     Ok(fold(&String::from_utf8(page)?).into_bytes())
 }
 
-/// Breaks lines where there is a space, as the tools for manual pages want them. What begins with a dot is an instruction.
+/// Wraps long lines at spaces, as man page tools expect. Lines that begin with a dot are roff requests and stay whole.
 fn fold(page: &str) -> String {
     const WIDEST: usize = 80;
     let mut folded = String::new();
@@ -78,8 +77,10 @@ fn synopsis() -> Roff {
         "status [--failed] [--overdue] [--max-age TIME] [OPTIONS] [KEY]...",
         "status --metrics [OPTIONS] [KEY]...",
         "check [--json] [OPTIONS] [KEY]",
-        "acquire --ttl TIME [OPTIONS] KEY",
-        "release --token TOKEN | --force [OPTIONS] KEY",
+        "acquire --ttl TIME [OPTIONS] KEY...",
+        "release --token TOKEN [OPTIONS] KEY...",
+        "release --force [OPTIONS] KEY",
+        "stop [--wait TIME] [OPTIONS] KEY",
         "completions SHELL",
         "man",
     ] {
@@ -88,8 +89,7 @@ fn synopsis() -> Roff {
     roff
 }
 
-/// Paragraphs are separated by empty lines; `term<TAB>text` is a tagged one, and a paragraph whose lines are
-/// indented stands as it is.
+/// Empty lines separate paragraphs. `term<TAB>text` is a tagged paragraph, and an indented one is printed verbatim.
 fn section(title: &str, text: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", [title]);

@@ -1,4 +1,4 @@
-//! What runs no job: one file per verb. `signals` ends their waits, and `stdout` prints their results.
+//! The subcommands, one module each. They share `names` (lock names and patterns), `signals` and `stdout`.
 
 mod acquire;
 mod check;
@@ -15,7 +15,6 @@ use crate::cli::{Shell, Verb};
 use crate::exit_status::{Ending, ExitStatus};
 use anyhow::Result;
 
-/// Carries out a verb.
 pub fn carry_out(verb: &Verb) -> Result<Ending> {
     match verb {
         Verb::Status(args) => status::status(args),
@@ -28,18 +27,17 @@ pub fn carry_out(verb: &Verb) -> Result<Ending> {
     }
 }
 
-/// What fits at the cursor of a shell.
+/// Prints the shell completions for `words`.
 pub fn complete(words: &[String]) -> Result<Ending> {
     print(complete::answer(words))
 }
 
-/// Prints a text, and nothing else is to be done.
+/// Prints `text` and returns success.
 pub fn print(text: impl AsRef<[u8]>) -> Result<Ending> {
     stdout::print(text.as_ref())?;
     Ok(ExitStatus::Success.into())
 }
 
-/// The completion script of a shell.
 const fn completions(shell: Shell) -> &'static str {
     match shell {
         Shell::Bash => include_str!("../../completions/redlock-run.bash"),

@@ -13,7 +13,8 @@ pub(super) struct Names {
     patterns: Vec<Vec<u8>>,
 }
 
-/// Reads names; `key` checks one that is no pattern. A question mark alone makes none: locks may be called so.
+/// Splits names into patterns and exact keys, which `key` validates. Only `*` makes a name a pattern, since a lock's
+/// name may contain `?`.
 pub(super) fn read(
     names: &[OsString],
     key: impl Fn(&OsStr) -> Result<Key, UserError>,
@@ -33,7 +34,7 @@ impl Names {
         self.has_patterns() || self.keys.len() > 1
     }
 
-    /// The only lock, named exactly.
+    /// Returns the key if exactly one was given, and no pattern.
     pub(super) fn only(&self) -> Option<&Key> {
         self.keys.first().filter(|_| !self.may_be_several())
     }
@@ -43,15 +44,14 @@ impl Names {
     }
 }
 
-/// What the names have found.
 pub(super) struct Matches<'a> {
-    /// In the order of their names.
+    /// Sorted by name.
     pub(super) keys: Vec<Key>,
-    /// A pattern that no lock is like.
+    /// A pattern that matched no lock.
     pub(super) unmatched: Option<&'a [u8]>,
 }
 
-/// Looks the patterns up.
+/// Returns the exact keys together with the locks that match the patterns.
 pub(super) fn find<'a>(
     nodes: &mut Nodes,
     names: &'a Names,

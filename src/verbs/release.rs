@@ -1,4 +1,4 @@
-//! `release`: gives back what `acquire` has taken, or takes a lock from a holder that is gone.
+//! `release`: frees locks taken by `acquire`, or with `--force` a lock whose holder is gone.
 
 use super::names::{self, Names};
 use super::signals::UntilSignal;
@@ -15,10 +15,9 @@ use anyhow::{Context, Result};
 use std::io::{BufRead, IsTerminal};
 use std::time::Duration;
 
-/// How long `release` tries to reach Redis: unlike that of a run, this lock may last for hours.
+/// How long to retry while Redis is unreachable. Unlike a run's lock, this one may not expire for hours.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
-/// Releases a lock by its token, or with `--force` whoever has it.
 pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
     let names = names::read(&args.keys, config::existing_key)?;
     let token = args.token.as_deref().map(config::token).transpose()?;
@@ -34,7 +33,7 @@ pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
     }
 }
 
-/// Releases all of these locks that have the token.
+/// Releases those of the named locks that are held with `token`.
 fn release_ours(
     names: &Names,
     token: Token,
@@ -52,7 +51,7 @@ fn release_ours(
     for key in &keys {
         match give_back(nodes, key, token, None, until, signals) {
             Released::Yes => released += 1,
-            // Of what a pattern finds, some may never have been held with this token.
+            // A pattern may also match locks that were never held with this token.
             Released::Lost if !names.is_exact(key) => {}
             Released::Lost => {
                 lost = true;
@@ -80,7 +79,7 @@ fn unconfirmed(key: &Key, token: Token, fault: Fault, default_url: bool) -> Endi
     messages::gave_up(&Fault { text, hint, ..fault }, default_url)
 }
 
-/// Shows whose lock it is, and asks where somebody can answer.
+/// Prints the holder, asks for confirmation if on a terminal, and deletes the lock.
 fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSignal) -> Result<Ending> {
     let found = match inspect(nodes, key, &[], BootTime::NEVER, signals) {
         Ok(Ok(found)) => found,
@@ -130,7 +129,7 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
 }
 
 fn confirmed() -> Result<bool> {
-    say("if it still runs, another run may start beside it. Type yes to release the lock:");
+    say("if the holder is still running, a second run may overlap with it. Type yes to release the lock:");
     flush();
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer).context("cannot read the answer")?;

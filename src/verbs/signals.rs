@@ -1,4 +1,4 @@
-//! Signals while a verb waits: they end the wait, and then the verb, with nothing left behind.
+//! Lets a signal interrupt a verb's wait, so that the verb can clean up before it exits.
 
 use crate::exit_status::{Ending, ExitStatus};
 use crate::node::Interrupt;
@@ -9,7 +9,7 @@ use signal_hook::iterator::exfiltrator::SignalOnly;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 
-/// Interrupts when a signal has come that should end this process.
+/// Interrupts a wait on HUP, INT, QUIT or TERM.
 pub(super) struct UntilSignal(SignalDelivery<UnixStream, SignalOnly>);
 
 impl UntilSignal {
@@ -20,7 +20,7 @@ impl UntilSignal {
         Ok(Self(delivery.context("cannot receive signals")?))
     }
 
-    /// Of the signal that has come, as without a handler.
+    /// Makes the process die of the received signal, as it would without a handler.
     pub(super) fn ending(&mut self) -> Ending {
         self.0.pending().next().map_or(ExitStatus::Bug.into(), Ending::Signal)
     }

@@ -4,7 +4,7 @@ use crate::child::inherited::was_closed;
 use anyhow::{Context, Result};
 use std::io::{ErrorKind, Write};
 
-/// Writes a result. A reader that went away has seen enough.
+/// Ignores a broken pipe: the reader, such as head(1), wants no more output.
 pub(super) fn print(text: &[u8]) -> Result<()> {
     match write(text) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
@@ -13,7 +13,7 @@ pub(super) fn print(text: &[u8]) -> Result<()> {
 }
 
 pub(super) fn write(text: &[u8]) -> std::io::Result<()> {
-    // Something else is open there by now.
+    // If standard output was closed at startup, descriptor 1 now refers to another file.
     if was_closed(1) && !text.is_empty() {
         return Err(std::io::Error::other("it is closed"));
     }

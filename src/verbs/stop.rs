@@ -1,7 +1,7 @@
 //! `stop`: ends the job that holds a lock, on whichever host it runs.
 //!
-//! The lock is marked, and the holder's redlock-run, which hears of that, sends its job the signal. The mark is set again with each
-//! look, since a failover or a restored node may have lost it.
+//! It sets a stop flag in the lock's value. The holder sees the flag and signals its job. Each poll sets the flag
+//! again, since a failover or a restored node may have lost it.
 
 use super::signals::UntilSignal;
 use crate::cli::StopArgs;
@@ -17,10 +17,10 @@ use crate::stderr::say;
 use anyhow::Result;
 use std::time::Duration;
 
-/// A job that still runs after this may be one that its redlock-run was never told to end.
+/// After this time, print a hint: the holder may be an older release that ignores the stop flag.
 const SLOW: Duration = Duration::from_secs(10);
 
-/// Longer outages are told, and end the command.
+/// `stop` fails if Redis is unavailable for this long.
 const OUTAGE: Duration = Duration::from_secs(10);
 
 pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
@@ -74,12 +74,12 @@ fn inspect_lock(
     inspect(nodes, key, &[SideKey::Last], BootTime::NEVER, signals)
 }
 
-/// The job that has the lock. Where there is none, says so and gives the status.
+/// Returns the token and holder of the lock. If no job holds it, prints why and returns the exit status.
 fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
     let (fact, status) = match (found.kind.as_str(), Seen::parse(&found.busy.value)) {
         ("none", _) => (format!("lock {key} is free: no job holds it"), ExitStatus::Free),
         ("string", Seen::Run(holder)) if holder.program == "redlock-run acquire" => {
-            let release = messages::hint("redlock-run release ends that");
+            let release = messages::hint("free the lock with redlock-run release");
             (
                 format!("{}: there is no job to end\n{release}", messages::held_by(key, &found.busy)),
                 ExitStatus::Free,
@@ -101,7 +101,7 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
     Err(status)
 }
 
-/// Asks until the run has given its lock back, or lost it. False: `limit` came first.
+/// Repeats the stop request until the run has released or lost its lock. Returns `false` if `limit` passes first.
 fn wait_for_end(
     nodes: &mut Nodes,
     key: &Key,
@@ -140,7 +140,7 @@ fn wait_for_end(
         if now.after(began) >= SLOW && !std::mem::replace(&mut hinted, true) {
             let host = holder.host();
             say(&format!(
-                "it has not ended yet: it takes its time, or an older redlock-run there does not hear\n{}",
+                "it has not ended yet: the job is slow to exit, or runs under an older redlock-run that ignores stop\n{}",
                 messages::hint(&format!("on {host}: kill {}", holder.pid))
             ));
         }

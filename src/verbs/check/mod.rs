@@ -1,4 +1,4 @@
-//! `check`: whether a lock can be had here, and what would endanger it. Tries everything on a lock of its own.
+//! `check`: tests locking on a temporary key, and reports settings that put locks at risk.
 
 mod programs;
 mod server;
@@ -22,24 +22,23 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
-/// How long the trial lock would live if nobody released it.
+/// The TTL of the test lock, and the timeout of each request.
 const TTL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Verdict {
     Ok,
-    /// It works, and may one day surprise.
+    /// Locking works, but there is a risk.
     Warn,
     Fail,
     CannotTell,
 }
 
-/// One line.
 #[derive(Serialize)]
 struct Finding {
     verdict: Verdict,
-    /// Empty: it is about all of them.
+    /// Empty if the finding is not about one node.
     node: String,
     about: &'static str,
     text: String,
@@ -47,10 +46,9 @@ struct Finding {
     hint: Option<String>,
 }
 
-/// What is found.
 #[derive(Default)]
 struct Report {
-    /// The node that is looked at; empty: all of them.
+    /// The node that new findings refer to; empty for general findings.
     node: String,
     findings: Vec<Finding>,
 }
@@ -62,7 +60,7 @@ impl Report {
     }
 }
 
-/// Prints a line for each thing that was looked at. The status is that of a run where none would work.
+/// Prints a line per finding. If a run would fail, returns the status that the run would exit with.
 pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     let key = config::key(Some(args.key.as_deref().unwrap_or("redlock-run".as_ref())))?;
     let (mut nodes, default_url) = config::nodes(&args.server)?;
@@ -72,13 +70,13 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
         report.say(
             Verdict::Warn,
             "address",
-            "no Redis is named: this host's own, which others do not share",
+            "no Redis is named: using the local one, which other hosts do not share",
             hint,
         );
     }
     if nodes.count() > 1 {
-        // A run takes all addresses of a cluster for one node too.
-        nodes.unite(&mut Never).expect("nobody interrupts");
+        // Treat all addresses of one cluster as a single node, as a run does.
+        nodes.unite(&mut Never).expect("not interruptible");
     }
     let (mut faults, mut servers) = (Vec::new(), Vec::new());
     for index in 0..nodes.count() {
@@ -93,7 +91,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     programs::look_for_others(&mut report);
     if let Some(file) = loose_password_file(&args.server) {
         let hint = format!("chmod go-rwx {}", escape(file.as_os_str().as_encoded_bytes()));
-        report.say(Verdict::Warn, "password", "the file that holds it can be read by others", &hint);
+        report.say(Verdict::Warn, "password", "the password file can be read by others", &hint);
     }
     show(args.json, &report.findings)?;
     let needed = Votes::majority(nodes.count());
@@ -106,7 +104,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     })
 }
 
-/// Everything about one node. An error keeps it from holding a lock.
+/// Checks one node. Returns an error if the node cannot hold a lock.
 fn examine(
     nodes: &mut Nodes,
     index: usize,
@@ -121,7 +119,7 @@ fn examine(
     let waited = match life {
         Ok(waited) => waited,
         Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && !is_job_key => {
-            let text = format!("{}, which was only a trial's", fault.text);
+            let text = format!("{}, which is only a test key", fault.text);
             report.say(Verdict::CannotTell, "lock", text, "name the key of a job: redlock-run check KEY");
             return Err(fault);
         }
@@ -137,24 +135,24 @@ fn examine(
     report.say(Verdict::Ok, "lock", text, "");
     if let Err(fault) = waited {
         let text = match fault.kind {
-            FaultKind::Denied(Denied::NotOffered) => "it has no BLPOP".to_owned(),
+            FaultKind::Denied(Denied::NotOffered) => "the server has no BLPOP".to_owned(),
             _ => fault.text,
         };
-        let text = format!("{text}: runs that wait for a lock ask again and again");
+        let text = format!("{text}: runs that wait for a lock will poll");
         report.say(Verdict::Warn, "waiting", text, "");
     }
     if let Ok(facts) = &facts {
         server::judge(facts, report);
         others(nodes, index, facts, report);
     } else {
-        let text = "this user may not ask for INFO: eviction, persistence and replicas are not looked at";
+        let text = "this user may not run INFO: eviction, persistence and replicas are not checked";
         report.say(Verdict::CannotTell, "server", text, "");
     }
     server::encryption(nodes.address(index), report);
     Ok(facts.unwrap_or_default())
 }
 
-/// Servers that may take the place of this one.
+/// Checks the servers that could replace this one: replicas, and other addresses of its host name.
 fn others(nodes: &mut Nodes, index: usize, facts: &Facts, report: &mut Report) {
     if facts.get("cluster_enabled").is_none_or(|enabled| enabled != "1") {
         server::replicas(nodes.address(index), facts, report);
@@ -166,7 +164,7 @@ fn others(nodes: &mut Nodes, index: usize, facts: &Facts, report: &mut Report) {
     }
 }
 
-/// Each host takes the first address of a name that answers: all must lead to the same server.
+/// Checks that all addresses of a host name lead to one server, since each client uses the first that responds.
 fn one_server(nodes: &Nodes, index: usize, report: &mut Report) {
     let mut servers: Vec<(String, String)> = Vec::new();
     let addresses = nodes.at_each_address(index);
@@ -183,17 +181,17 @@ fn one_server(nodes: &Nodes, index: usize, report: &mut Report) {
     if servers.len() > 1 {
         let ips: Vec<_> = servers.into_iter().map(|(_, ip)| ip).collect();
         let text = format!("this name leads to different servers: {}", ips.join(" and "));
-        let hint = "name one of them; else two hosts may each get the lock, from another server";
+        let hint = "name one of them; else two hosts may each get the lock from a different server";
         report.say(Verdict::Fail, "address", text, hint);
     }
 }
 
 fn ask<R: Request>(nodes: &mut Nodes, index: usize, request: R) -> std::result::Result<R::Reply, Fault> {
-    nodes.ask_one(index, request, BootTime::now() + TTL, &mut Never).expect("nobody interrupts")
+    nodes.ask_one(index, request, BootTime::now() + TTL, &mut Never).expect("not interruptible")
 }
 
-/// Takes a lock that nobody else uses, with all that a run ever does; and removes it. Gives what came of waiting for its
-/// release: a run that cannot be woken asks again.
+/// Acquires, renews, waits for, releases and erases a temporary lock. The inner result is that of the wait, whose
+/// failure is not fatal: a run can poll instead.
 fn try_lock_cycle(
     nodes: &mut Nodes,
     index: usize,
@@ -246,7 +244,7 @@ fn try_lock_cycle(
     outcome.and(erased).map(|()| waited)
 }
 
-/// Refuses with the name of the right that is missing; also of one that a run seldom needs.
+/// Tries each required Redis command separately, so that the error names the denied one, even if runs rarely use it.
 fn each_right(
     nodes: &mut Nodes,
     index: usize,
@@ -261,7 +259,7 @@ fn each_right(
     NEEDED.iter().filter_map(refused).find(|fault| fault.kind == missing).map_or(outcome, Err)
 }
 
-/// What shows only when all nodes are seen. True: some of them are the same, and no run would start.
+/// Checks the nodes as a group. Returns `true` if two are the same server, in which case no run would start.
 fn together(nodes: &Nodes, servers: &[Option<String>], report: &mut Report) -> bool {
     let count = nodes.count();
     if count == 1 {
@@ -281,7 +279,7 @@ fn together(nodes: &Nodes, servers: &[Option<String>], report: &mut Report) -> b
     );
     if count.is_multiple_of(2) {
         let text = format!("{count} nodes tolerate no more failures than {}", count - 1);
-        report.say(Verdict::Warn, "majority", text, "take one away, or add one");
+        report.say(Verdict::Warn, "majority", text, "add or remove one node");
     }
     let named_twice =
         servers.iter().flatten().any(|id| servers.iter().flatten().filter(|other| *other == id).count() > 1);

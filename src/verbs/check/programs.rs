@@ -1,4 +1,4 @@
-//! Several redlock-run on one host: what is typed may be another one than what cron runs.
+//! Detects other versions of redlock-run on this host: cron may run a different one than the user's shell.
 
 use super::{Report, Verdict};
 use crate::escape::escape;
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 /// Where cron looks unless its crontab sets PATH.
 const OF_CRON: [&str; 2] = ["/usr/bin", "/bin"];
 
-/// Tells of each other version in PATH, and which one cron finds.
+/// Reports every other version in PATH, and which one cron would run.
 pub(super) fn look_for_others(report: &mut Report) {
     let Some(ours) = std::env::current_exe().ok().and_then(|path| path.canonicalize().ok()) else { return };
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -34,14 +34,14 @@ fn what_cron_finds() -> String {
     let found = OF_CRON.iter().map(|folder| Path::new(folder).join("redlock-run")).find(|path| path.exists());
     found.map_or_else(
         || {
-            "cron looks in /usr/bin and /bin, where there is none: write the whole path there, and remove one"
+            "cron looks in /usr/bin and /bin, and finds neither: use the full path in the crontab, and remove one version"
                 .to_owned()
         },
         |found| format!("cron finds {}: remove one of them", found.display()),
     )
 }
 
-/// What `--version` says behind the name. timeout(1) ends a program that is something else.
+/// Returns the version that `program --version` prints. Runs it under timeout(1), in case it hangs.
 fn version(program: &Path) -> Option<String> {
     let args = ["-s", "KILL", "2"].map(OsString::from);
     let mut command = Command::new("timeout");

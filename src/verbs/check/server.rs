@@ -1,4 +1,4 @@
-//! What a server says of itself, and what that may one day lead to.
+//! Finds risks in a server's INFO reply.
 
 use super::{Report, Verdict};
 use crate::duration::show;
@@ -7,10 +7,10 @@ use crate::node::{Address, Endpoint, Facts};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-/// Clocks of hosts that are further apart than this show a lock as held for too long.
+/// A larger clock difference gets a warning, because `status` would show wrong times.
 const CLOCKS: Duration = Duration::from_secs(2);
 
-/// Tells everything but its replicas.
+/// Runs all checks of the INFO reply except [`replicas`].
 pub(super) fn judge(facts: &Facts, report: &mut Report) {
     role(facts, report);
     memory(facts, report);
@@ -23,30 +23,31 @@ fn fact<'a>(facts: &'a Facts, name: &str) -> &'a str {
     facts.get(name).map_or("", String::as_str)
 }
 
-/// It has just granted a lock. Only a master may do that.
+/// The server has just granted the test lock, which only a master should do.
 fn role(facts: &Facts, report: &mut Report) {
     let text = match fact(facts, "role") {
         "master" | "" => return,
         "slave" => "a replica that can be written to: its master may grant the same lock".to_owned(),
         other => format!("{}: another server may grant the same lock", escape(other.as_bytes())),
     };
-    report.say(Verdict::Fail, "role", text, "name a master that no other server shares its writes with");
+    report.say(Verdict::Fail, "role", text, "use a master that is the only writable server for its data");
 }
 
 fn memory(facts: &Facts, report: &mut Report) {
     let policy = fact(facts, "maxmemory_policy");
     let (verdict, text) = match (fact(facts, "maxmemory"), policy) {
-        (_, "") => (Verdict::CannotTell, "it does not say what it does when its memory is full".to_owned()),
+        (_, "") => (Verdict::CannotTell, "the server does not report its eviction policy".to_owned()),
         (_, "noeviction") => (Verdict::Ok, "it never drops keys (noeviction)".to_owned()),
-        ("0", _) => (Verdict::Ok, "it has no limit, so no key is dropped".to_owned()),
-        // Every lock has a time to live, and little else may have one.
+        ("0", _) => (Verdict::Ok, "it has no memory limit, so no key is dropped".to_owned()),
+        // These policies evict only keys with a TTL. Every lock has one, and perhaps few other keys do.
         _ if policy.starts_with("volatile-") => (
             Verdict::Warn,
-            format!("{}: with its memory full it drops locks first", escape(policy.as_bytes())),
+            format!("{}: when memory is full, the server drops locks first", escape(policy.as_bytes())),
         ),
-        _ => {
-            (Verdict::Warn, format!("{}: with its memory full it may drop a lock", escape(policy.as_bytes())))
-        }
+        _ => (
+            Verdict::Warn,
+            format!("{}: when memory is full, the server may drop a lock", escape(policy.as_bytes())),
+        ),
     };
     let hint = "CONFIG SET maxmemory-policy noeviction; for a managed service, in its parameter group";
     report.say(verdict, "memory", text, if verdict == Verdict::Warn { hint } else { "" });
@@ -54,18 +55,18 @@ fn memory(facts: &Facts, report: &mut Report) {
 
 fn persistence(facts: &Facts, report: &mut Report) {
     let (verdict, text, hint) = match fact(facts, "aof_enabled") {
-        "1" => (Verdict::Ok, "its locks survive a restart, but for the last second", ""),
+        "1" => (Verdict::Ok, "locks survive a restart, except for writes of the last second", ""),
         "0" => (
             Verdict::Warn,
             "a restart forgets its locks, and a second run can start beside the first",
-            "appendonly yes in redis.conf; CONFIG SET alone is forgotten, too, unless CONFIG REWRITE follows",
+            "appendonly yes in redis.conf; a restart also undoes CONFIG SET, unless CONFIG REWRITE follows",
         ),
-        _ => (Verdict::CannotTell, "it does not say whether it keeps its data", ""),
+        _ => (Verdict::CannotTell, "the server does not report whether it persists data", ""),
     };
     report.say(verdict, "persistence", text, hint);
 }
 
-/// The replicas of a server that belongs to no cluster.
+/// Checks the replicas of a server that is not part of a cluster.
 pub(super) fn replicas(address: &Address, facts: &Facts, report: &mut Report) {
     let count = fact(facts, "connected_slaves").parse().unwrap_or(0);
     if matches!(address.endpoint, Endpoint::Master(_)) {
@@ -77,21 +78,21 @@ pub(super) fn replicas(address: &Address, facts: &Facts, report: &mut Report) {
     }
 }
 
-/// Whether a replica can take the place of `master`.
+/// Warns if `master` has no replica to fail over to.
 pub(super) fn can_fail_over(master: &str, replicas: usize, report: &mut Report) {
     if replicas == 0 {
-        let text = format!("{master} has no replica: no lock outlives it");
+        let text = format!("{master} has no replica: if it fails, its locks are lost");
         report.say(Verdict::Warn, "replicas", text, "add one");
     }
 }
 
-/// Only a server with the setting tells how many replicas it has in good order.
+/// Warns if `min-replicas-to-write` is set but ignored. INFO has `min_slaves_good_slaves` only when it is set.
 fn version(facts: &Facts, report: &mut Report) {
     let version = fact(facts, "redis_version");
     if facts.contains_key("min_slaves_good_slaves") && ignores_it_in_scripts(version) {
         let version = escape(version.as_bytes());
         let text = format!("Redis {version} ignores min-replicas-to-write inside scripts, and so for locks");
-        report.say(Verdict::Warn, "version", text, "6.2.7 heeds it");
+        report.say(Verdict::Warn, "version", text, "upgrade to 6.2.7 or later");
     }
 }
 
@@ -106,7 +107,7 @@ fn clock(facts: &Facts, report: &mut Report) {
     let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     if let Some(apart) = theirs.map(|theirs| theirs.abs_diff(ours)).filter(|apart| *apart > CLOCKS) {
         let text = format!("its clock and this host's are {} apart", show(apart));
-        report.say(Verdict::Warn, "clock", text, "status shows wrong times; no lock depends on it");
+        report.say(Verdict::Warn, "clock", text, "status shows wrong times; locking is not affected");
     }
 }
 
@@ -115,6 +116,6 @@ pub(super) fn encryption(address: &Address, report: &mut Report) {
     let is_here = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     if !address.tls && !is_here {
         let text = "passwords and locks travel in the clear";
-        report.say(Verdict::Warn, "encryption", text, "rediss:// speaks TLS, if the server does");
+        report.say(Verdict::Warn, "encryption", text, "use rediss:// if the server supports TLS");
     }
 }

@@ -1,4 +1,4 @@
-//! For monitoring: which locks need somebody to look.
+//! Monitoring checks: `--max-age`, `--failed` and `--overdue`.
 
 use super::state::{Lock, State, whole_millis};
 use super::words::{last, when};
@@ -8,18 +8,18 @@ use crate::lease::moment;
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
-/// What is to be well. Each can be asked for alone.
+/// The enabled checks, in any combination.
 pub(super) struct Checks {
-    /// The last success is not older.
+    /// The maximum age of the last success.
     pub(super) max_age: Option<Duration>,
-    /// The last run has not failed.
+    /// Report a lock whose last run failed.
     pub(super) failed: bool,
-    /// With `--once-per`: no tick was missed.
+    /// Report a `--once-per` lock that missed a tick.
     pub(super) overdue: bool,
 }
 
 impl Checks {
-    /// A line for each lock that is not well. Of a lock that `is_named` something must be known.
+    /// Returns a line for each lock that fails a check. If the user named the locks, one without records fails too.
     pub(super) fn report(&self, locks: &[Lock], is_named: bool) -> String {
         let mut report = String::new();
         for lock in locks {
@@ -56,17 +56,17 @@ fn too_old(lock: &Lock, max_age: Duration, must_be_known: bool, now: SystemTime)
         return must_be_known.then(|| "no success is known".to_owned());
     };
     let age = now.duration_since(success).unwrap_or_default();
-    (age > max_age).then(|| format!("last success {} ago, allowed are {}", show(age), show(max_age)))
+    (age > max_age).then(|| format!("last success {} ago, the limit is {}", show(age), show(max_age)))
 }
 
-/// Whether a tick was missed. Hosts may be late by as much as their clocks may differ, and a run that has begun in time is not
-/// yet done.
+/// Returns a message if a tick was missed. Allows for clock differences between hosts, and for a run that is still in
+/// progress and has not exceeded its period.
 fn overdue(lock: &State, is_named: bool, now: SystemTime) -> Option<String> {
     let tick_record = lock.tick.as_ref();
     let Some((tick_record, period)) =
         tick_record.and_then(|tick_record| Some((tick_record, tick_record.schedule.period()?)))
     else {
-        return is_named.then(|| "no --once-per is known".to_owned());
+        return is_named.then(|| "no --once-per run is known".to_owned());
     };
     let began = lock.last_run.as_ref().and_then(|run| run.record.holder.since());
     let began = began.and_then(|began| began.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default();
@@ -77,7 +77,7 @@ fn overdue(lock: &State, is_named: bool, now: SystemTime) -> Option<String> {
     (is_late && !is_running).then(|| format!("was due {}", when(due)))
 }
 
-/// `running for 5m12s by ci@runner-7 (pid 4211, deploy.sh)`: it may hang.
+/// `running for 5m12s by ci@runner-7 (pid 4211, deploy.sh)`, which helps to spot a hung job.
 fn running(slot: &State) -> Option<String> {
     let since = Duration::from_millis(slot.held_for_ms?);
     slot.holder.as_ref().map(|holder| format!("running for {} by {}", show(since), holder.describe()))

@@ -1,4 +1,4 @@
-//! What is known of all locks, as Prometheus reads it.
+//! `status --metrics`: the locks in the Prometheus text format.
 
 use super::state::{Standing, State};
 use crate::child::signal_number;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
-/// A gauge: its name, what it means, and its value if that is known.
+/// Name, help text, and a function that returns the value if it is known.
 type Gauge = (&'static str, &'static str, fn(&State) -> Option<f64>);
 
 const GAUGES: [Gauge; 6] = [
@@ -37,7 +37,7 @@ const GAUGES: [Gauge; 6] = [
     }),
 ];
 
-/// The text format. What is not known has no line.
+/// Unknown values are omitted.
 pub(super) fn text<'a>(locks: impl Iterator<Item = &'a State>) -> String {
     let mut known = BTreeSet::new();
     let locks: Vec<_> = locks.filter(|lock| known.insert(&lock.key)).collect();
@@ -58,7 +58,7 @@ fn seconds(time: SystemTime) -> Option<f64> {
     time.duration_since(SystemTime::UNIX_EPOCH).ok().map(|since| since.as_secs_f64())
 }
 
-/// As a shell tells it.
+/// The status as a shell would report it.
 fn exit_status(end: &RunEnd) -> Option<i32> {
     match end {
         RunEnd::Status(code) => Some((*code).into()),
@@ -68,8 +68,8 @@ fn exit_status(end: &RunEnd) -> Option<i32> {
     }
 }
 
-/// The value of a label. Keys are mostly text and stand there as they are. If two keys had the same value, Prometheus would refuse
-/// the whole file: so where there are bytes to be written as `\xff`, a backslash is written twice.
+/// Escapes a key as a label value. Printable text is kept, and other bytes become `\xff`. Prometheus rejects the whole
+/// file if two keys get the same label, so a key with such bytes or a literal `\x` also has its backslashes doubled.
 fn label(key: &[u8]) -> String {
     let is_plain = |c: char| !c.is_control() && !reorders(c);
     let is_text = std::str::from_utf8(key).is_ok_and(|key| key.chars().all(is_plain) && !key.contains("\\x"));

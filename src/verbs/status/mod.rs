@@ -1,11 +1,11 @@
-//! `status`: who holds a lock, and what became of its last runs. Reads only.
+//! `status`: shows who holds a lock and how its last runs ended. It never writes to Redis.
 //!
 //! | file | |
 //! |---|---|
-//! | `wanted` | which locks, and asking Redis for them |
-//! | `state` | what is known of a lock, and its JSON |
+//! | `wanted` | selects the locks and reads them |
+//! | `state` | a lock's state, and its JSON form |
 //! | `checks`, `metrics` | for monitoring |
-//! | `table`, `words` | for people |
+//! | `table`, `words` | human-readable output |
 
 mod checks;
 mod metrics;
@@ -28,17 +28,15 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 use wanted::Wanted;
 
-/// Between two looks of `--watch`.
+/// The refresh interval of `--watch`.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// What is shown of the locks.
 enum View {
-    /// Who has them, and how their last runs ended.
+    /// The holder and the last run of each lock.
     Locks,
-    /// Their last runs.
     History,
     Metrics,
-    /// Those that are not well.
+    /// Only the locks that fail a check.
     Checks(Checks),
 }
 
@@ -55,7 +53,7 @@ impl View {
         })
     }
 
-    /// What has to be read besides the locks. Not more: who looks may have no right to the rest.
+    /// The side keys that this view needs. No others are read, since the Redis user may lack access to them.
     const fn side_keys(&self) -> &'static [SideKey] {
         match self {
             Self::History => &[SideKey::Last, SideKey::Runs],
@@ -64,7 +62,6 @@ impl View {
         }
     }
 
-    /// The text, and the status that goes with it.
     fn show(&self, locks: &[Lock], is_named: bool, as_json: bool) -> Result<(String, ExitStatus)> {
         let states = || locks.iter().flat_map(|lock| &lock.slots);
         let is_any = |standing: Standing| is_named && states().any(|state| state.state == standing);
@@ -87,7 +84,6 @@ impl View {
     }
 }
 
-/// Prints what is wanted of the locks; with `--watch` again and again.
 pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     let (wanted, view) = (Wanted::new(args)?, View::new(args)?);
     let (mut nodes, default_url) = config::nodes(&args.server)?;
@@ -113,7 +109,7 @@ pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     }
 }
 
-/// ^C, TERM and HUP end the watch between two looks, with the status of the last.
+/// Catches ^C, TERM and HUP, so that `--watch` finishes its current refresh and exits with the status of that refresh.
 fn until_interrupted() -> Result<Receiver<()>> {
     let (sender, receiver) = sync_channel(1);
     ctrlc::set_handler(move || {

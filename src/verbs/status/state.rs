@@ -1,4 +1,4 @@
-//! What is known of a lock. Serialised, this is what `--json` prints; members are only ever added.
+//! The state of a lock. `--json` prints these types, so members may be added but never changed or removed.
 
 use crate::escape::reorders;
 use crate::lease::{Holder, Key, Record, RunEnd, Seen, TickRecord, moment};
@@ -8,13 +8,13 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
-/// A lock with its slots, of which it has one at least.
+/// A lock and its slots (at least one).
 pub(super) struct Lock {
     pub(super) key: Key,
     pub(super) slots: Vec<State>,
 }
 
-/// One lock; of a lock with slots, one of these.
+/// The state of one slot. A lock without `--slots` has exactly one.
 #[derive(Serialize)]
 pub(super) struct State {
     #[serde(rename = "key")]
@@ -25,15 +25,15 @@ pub(super) struct State {
     pub(super) holder: Option<Holder>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) held_for_ms: Option<u64>,
-    /// Absent when nothing is there; null when it never runs out.
+    /// Absent if the key does not exist; null if it has no expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) expires_in_ms: Option<serde_json::Value>,
-    /// The type of a key that is no lock.
+    /// The Redis type of a key that is not a lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) r#type: Option<String>,
-    /// Null when nobody knows of one.
+    /// Null if no run is recorded.
     pub(super) last_run: Option<Run>,
-    /// The same.
+    /// Null if no success is recorded.
     last_success_at: Option<String>,
     #[serde(skip)]
     pub(super) key: Key,
@@ -46,7 +46,7 @@ pub(super) struct State {
     pub(super) tick: Option<TickRecord>,
 }
 
-/// A run that has ended: as it stands in Redis, and with the same in members that are the same for every end.
+/// A finished run: its record from Redis, plus derived members that have the same form however the run ended.
 #[derive(Serialize)]
 pub(super) struct Run {
     result: &'static str,
@@ -69,13 +69,13 @@ pub(super) enum Standing {
 }
 
 impl Lock {
-    /// The last runs, in whichever slot, the newest first.
+    /// The recorded runs of all slots, newest first.
     pub(super) fn runs(&self) -> impl Iterator<Item = Run> {
         let records = self.slots.iter().flat_map(|slot| slot.runs.iter().cloned());
         Record::merged(records.collect()).into_iter().map(Run::new)
     }
 
-    /// An object for each of them.
+    /// One line of JSON per recorded run.
     pub(super) fn history(&self) -> serde_json::Result<String> {
         #[derive(Serialize)]
         struct Line<'a> {
@@ -124,12 +124,12 @@ impl State {
         }
     }
 
-    /// Whether a run of ours has it, or had it.
+    /// Whether redlock-run holds this slot or has recorded a run in it.
     pub(super) const fn is_known(&self) -> bool {
         self.holder.is_some() || self.last_run.is_some()
     }
 
-    /// How many slots the lock has, if its holder or its last run had said so.
+    /// The number of slots, as recorded by the holder or the last run.
     pub(super) fn slots(&self) -> Option<u32> {
         let last = self.last_run.as_ref().map(|run| &run.record.holder);
         self.holder.iter().chain(last).find_map(|holder| holder.slots)
@@ -139,7 +139,7 @@ impl State {
 impl Run {
     pub(super) fn new(record: Record) -> Self {
         let took_ms = record.took().map(whole_millis);
-        // The last success is told of the lock.
+        // Drop `succeeded`: the last success is reported per lock, in `last_success_at`.
         let record = Record { holder: record.holder.in_whole_seconds(), succeeded: None, ..record };
         let (result, code) = match record.end {
             RunEnd::Status(0) => ("ok", Some(0)),
@@ -157,7 +157,8 @@ impl Run {
     }
 }
 
-/// An object a line, without any character that a terminal would obey: those that serde leaves as they are.
+/// Serialises `value` as one line. Also escapes the control characters that serde leaves raw, since a terminal would
+/// interpret them.
 pub(super) fn json(value: &impl Serialize) -> serde_json::Result<String> {
     let mut text = String::new();
     for c in serde_json::to_string(value)?.chars() {

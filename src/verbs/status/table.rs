@@ -1,14 +1,14 @@
-//! Lines for people: aligned on a terminal, and never wider than it is; elsewhere with a tab between two columns.
+//! Tables: aligned and cut to the window's width on a terminal, tab-separated otherwise.
 
 use super::state::{Lock, State};
 use super::words::{columns, last, standing};
 use crate::escape::escape;
 use std::io::IsTerminal;
 
-/// `held 5m12s by ci@runner-7`
+/// The state column is never cut below this width, which fits `held 5m12s by ci@runner-7`.
 const NARROWEST: usize = 25;
 
-/// A name is shown in so many characters at least.
+/// Lock names are never cut below this width.
 const SHORTEST_NAME: usize = 15;
 
 /// A line for each lock.
@@ -22,7 +22,7 @@ pub(super) fn locks<'a>(states: impl Iterator<Item = &'a State>) -> String {
     fit(&[heads].into_iter().chain(rows).collect::<Vec<_>>())
 }
 
-/// A line for each run that is known, the newest first. Each names its lock where several are asked for.
+/// A line for each recorded run, newest first. The lock column is omitted if there is only one lock.
 pub(super) fn history(locks: &[Lock]) -> String {
     let mut rows = Vec::new();
     if std::io::stdout().is_terminal() {
@@ -46,8 +46,8 @@ pub(super) fn history(locks: &[Lock]) -> String {
     rows.iter().map(line).collect()
 }
 
-/// First the names give way, in their middle; then the state, which may have a note: when and where a job last ran is seen in
-/// any case.
+/// Fits the rows to the terminal. Shortens the names (in the middle) and the state, which may include a note, so that
+/// the last run stays visible.
 fn fit(rows: &[[String; 3]]) -> String {
     let width = terminal_width();
     let others = widest(rows, 1).min(NARROWEST) + widest(rows, 2) + 4;

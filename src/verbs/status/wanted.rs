@@ -1,4 +1,4 @@
-//! Which locks are asked for, and what is found of them.
+//! Selects the locks to show, and reads them from Redis.
 
 use super::state::{Lock, Standing, State};
 use crate::cli::StatusArgs;
@@ -11,14 +11,13 @@ use crate::node::{Fault, Never, Nodes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 
-/// Where nothing is known of a lock, so many slots are looked at: a run begins with any of them.
+/// How many slots to probe if the first is unused: a run starts at a random slot.
 const LIKELY_SLOTS: u32 = 10;
 
-/// What is asked for.
 pub(super) enum Wanted {
-    /// Locks, each with so many slots; `None`: as many as its runs have told.
+    /// Exact keys and the value of `--slots`. Without it, the number that their runs recorded is used.
     Keys(Vec<Key>, Option<u32>),
-    /// All locks that are like one of these.
+    /// All locks that match one of these patterns.
     Patterns(Vec<Vec<u8>>),
 }
 
@@ -37,14 +36,14 @@ impl Wanted {
         Ok(Self::Keys(keys.collect::<Result<_, _>>()?, slots))
     }
 
-    /// A lock's name may have a question mark in it: then this is a pattern only if it finds another lock.
+    /// A lock's name may contain `?`, so a single such name counts as a pattern only if it matches a different lock.
     pub(super) fn resolve(self, nodes: &mut Nodes) -> Self {
         if let Self::Patterns(patterns) = &self
             && let [name] = patterns.as_slice()
             && !name.contains(&b'*')
             && let Ok(key) = Key::new(name.clone())
             && list(nodes, name, &mut Never)
-                .expect("nobody interrupts")
+                .expect("not interruptible")
                 .is_ok_and(|found| found.iter().all(|one| *one == key))
         {
             return Self::Keys(vec![key], None);
@@ -52,12 +51,12 @@ impl Wanted {
         self
     }
 
-    /// Whether somebody has named the locks, and so said that there should be runs.
+    /// Whether the user gave exact keys, and so expects these locks to have runs.
     pub(super) const fn is_named(&self) -> bool {
         matches!(self, Self::Keys(..))
     }
 
-    /// What stands at the locks, and what their runs have left at `side_keys`.
+    /// Reads the locks and their `side_keys`.
     pub(super) fn find(&self, nodes: &mut Nodes, side_keys: &[SideKey]) -> Result<Vec<Lock>, Fault> {
         match self {
             Self::Keys(keys, given) => {
@@ -69,7 +68,7 @@ impl Wanted {
             Self::Patterns(patterns) => {
                 let mut found = BTreeSet::new();
                 for pattern in patterns {
-                    found.extend(list(nodes, pattern, &mut Never).expect("nobody interrupts")?);
+                    found.extend(list(nodes, pattern, &mut Never).expect("not interruptible")?);
                 }
                 let mut locks: BTreeMap<Key, Vec<State>> = BTreeMap::new();
                 for key in found {
@@ -82,12 +81,12 @@ impl Wanted {
 }
 
 fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fault> {
-    let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never).expect("nobody interrupts")?;
+    let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never).expect("not interruptible")?;
     Ok(State::new(key.clone(), found))
 }
 
-/// The slots of a lock: `given`, or as many as one of its runs has told. Of a lock whose runs were all of an older release, those
-/// up to the last one that is known.
+/// Reads the `given` number of slots, or else the number that a run recorded. Older releases record none: then the
+/// result ends at the last slot that has a holder or a record.
 fn slots(
     key: &Key,
     given: Option<u32>,

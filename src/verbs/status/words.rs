@@ -1,4 +1,4 @@
-//! A lock in words, for people.
+//! Human-readable descriptions of locks and runs.
 
 use super::state::{Run, Standing, State};
 use crate::duration::show;
@@ -36,7 +36,7 @@ pub(super) fn last(run: Option<&Run>) -> String {
     )
 }
 
-/// How a run ended, when, how long it took unless the clocks disagree, and who ran it.
+/// A run's result, end time, duration (`None` if the clocks disagree) and holder.
 pub(super) fn columns(run: &Run) -> [Option<String>; 4] {
     let took = run.took_ms.map(|ms| show(Duration::from_millis(ms)));
     let holder = escape(run.record.holder.holder.as_bytes());
