@@ -61,7 +61,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
 /// Accepts digits with at most one point, but not the other forms of an `f64` (`inf`, `1e3`, `NaN`).
 fn number(text: &str) -> Option<f64> {
     let plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-    (plain && text.bytes().any(|b| b.is_ascii_digit())).then(|| text.parse().ok()).flatten()
+    text.parse().ok().filter(|_| plain)
 }
 
 fn unit(text: &str) -> Result<f64, DurationError> {

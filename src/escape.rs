@@ -15,24 +15,17 @@ const LONGEST: usize = 200;
 /// ```
 pub fn escape(bytes: &[u8]) -> String {
     let mut shown = String::new();
-    let mut count = 0;
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            if count == LONGEST {
-                shown.push('…');
-                return shown;
-            }
-            push(&mut shown, c);
-            count += 1;
+    let mut units = bytes
+        .utf8_chunks()
+        .flat_map(|chunk| chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().map(Err)));
+    for unit in units.by_ref().take(LONGEST) {
+        match unit {
+            Ok(c) => push(&mut shown, c),
+            Err(byte) => drop(write!(shown, "\\x{byte:02x}")),
         }
-        for byte in chunk.invalid() {
-            if count == LONGEST {
-                shown.push('…');
-                return shown;
-            }
-            let _ = write!(shown, "\\x{byte:02x}");
-            count += 1;
-        }
+    }
+    if units.next().is_some() {
+        shown.push('…');
     }
     shown
 }

@@ -10,7 +10,6 @@ use crate::stderr::{self, reason};
 use chrono::{DateTime, Local};
 use std::time::{Duration, SystemTime};
 
-#[must_use]
 pub fn holder(busy: &Busy) -> String {
     match Seen::parse(&busy.value) {
         Seen::Run(holder) => holder.describe(),
@@ -19,7 +18,6 @@ pub fn holder(busy: &Busy) -> String {
 }
 
 /// Describes a busy lock: its holder, how long it has been held, and the note.
-#[must_use]
 pub fn held_by(key: &Key, busy: &Busy) -> String {
     let Seen::Run(run) = Seen::parse(&busy.value) else {
         return format!("lock {key} is held by another tool");
@@ -34,7 +32,6 @@ pub fn held_by(key: &Key, busy: &Busy) -> String {
     )
 }
 
-#[must_use]
 pub fn how_it_ended(end: &RunEnd) -> String {
     match end {
         RunEnd::Status(0) => "ok".to_owned(),
@@ -46,7 +43,6 @@ pub fn how_it_ended(end: &RunEnd) -> String {
 }
 
 /// Returns a hint if the lock has no expiry.
-#[must_use]
 pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
     let text = format!(
         "has no expiry; if its owner is gone: redlock-run release {} --force",
@@ -56,7 +52,6 @@ pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
 }
 
 /// [`held_by`], followed by when the lock expires, or by a hint if it never does.
-#[must_use]
 pub fn held(key: &Key, busy: &Busy) -> String {
     let fact = held_by(key, busy);
     match (busy.expires_in, no_expiry(key, busy)) {
@@ -66,7 +61,6 @@ pub fn held(key: &Key, busy: &Busy) -> String {
 }
 
 /// When a lock of `redlock-run acquire` runs out.
-#[must_use]
 pub fn end_of(token: Token) -> String {
     token.runs_out().map_or_else(
         || "the --ttl of its acquire is over".to_owned(),
@@ -74,13 +68,11 @@ pub fn end_of(token: Token) -> String {
     )
 }
 
-#[must_use]
 pub fn hint(text: &str) -> String {
     format!("  hint: {text}")
 }
 
 /// Formats an operating system error: the chain of causes on one line, never a backtrace, and a hint if one applies.
-#[must_use]
 pub fn system(error: &anyhow::Error) -> String {
     let mut words = Vec::new();
     let mut number = None;
@@ -102,7 +94,6 @@ pub fn system(error: &anyhow::Error) -> String {
     format!("{fact}\n{}", hint(next))
 }
 
-#[must_use]
 pub fn fault(fault: &Fault, default_url: bool) -> String {
     let Fault { node, text, .. } = fault;
     let text = match fault.kind {
@@ -135,7 +126,6 @@ pub fn no_redis_named() {
 
 /// The message for a `--once-per` run whose tick is already done. Unless `verbose`, returns `None` in the usual case
 /// that both runs were requested at about the same time.
-#[must_use]
 pub fn tick_is_done(
     tick_record: &TickRecord,
     requested_at: u64,
@@ -152,7 +142,6 @@ pub fn tick_is_done(
 }
 
 /// The error when a different command has completed this tick: with a shared key, one of the two would never run.
-#[must_use]
 pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> String {
     let (theirs, holder) =
         (quote(tick_record.holder.program.as_bytes()), escape(tick_record.holder.holder.as_bytes()));
@@ -169,7 +158,6 @@ pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> St
 }
 
 /// The exit status after execve(2) failed with `errno`.
-#[must_use]
 pub fn not_executed(errno: i32) -> ExitStatus {
     match CannotRun::from_errno(errno) {
         CannotRun::NotFound => ExitStatus::NotFound,
@@ -178,14 +166,12 @@ pub fn not_executed(errno: i32) -> ExitStatus {
 }
 
 /// Prints a fatal fault and returns its exit status.
-#[must_use]
 pub fn gave_up(fault: &Fault, default_url: bool) -> Ending {
     stderr::say(&self::fault(fault, default_url));
     status(fault.kind).into()
 }
 
 /// The exit status for a fault that retries did not resolve.
-#[must_use]
 pub const fn status(kind: FaultKind) -> ExitStatus {
     match kind {
         FaultKind::NoAnswer | FaultKind::CannotServe => ExitStatus::Unavailable,

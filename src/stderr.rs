@@ -9,11 +9,11 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::sync::OnceLock;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 /// Distinguishes our lines from the job's.
-pub const PREFIX: &str = "redlock-run: ";
+const PREFIX: &str = "redlock-run: ";
 
 /// The queue's capacity. It fills up only if standard error is not being read.
 const QUEUE: usize = 64;
@@ -31,7 +31,6 @@ enum Item {
 static WRITER: OnceLock<Option<SyncSender<Item>>> = OnceLock::new();
 
 /// The error's text in lower case, without Rust's "(os error N)".
-#[must_use]
 pub fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_lowercase()
@@ -59,7 +58,6 @@ pub fn clear_transient() {
 }
 
 /// Whether standard error is a terminal that can rewrite a line.
-#[must_use]
 pub fn on_terminal() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
@@ -76,9 +74,7 @@ pub fn flush() {
 
 fn send(item: Item) {
     let Some(writer) = WRITER.get_or_init(start) else { return send_directly(&item) };
-    match writer.try_send(item) {
-        Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
-    }
+    let _ = writer.try_send(item);
 }
 
 /// The fallback without a writer thread: drops the message unless standard error is writable now.

@@ -113,7 +113,6 @@ pub(super) fn help_for_a_host(words: &[OsString]) -> Option<UserError> {
 
 /// The error for a missing key or command. One cause is a `%` in a crontab: cron cuts the line there and passes the
 /// rest as standard input.
-#[must_use]
 pub fn incomplete(fact: &str) -> UserError {
     let line = "redlock-run --key NAME -- COMMAND";
     let hint = if std::io::stdin().is_terminal() { "" } else { "; in a crontab write \\% for %" };

@@ -161,7 +161,6 @@ pub struct CompletionsArgs {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-#[allow(missing_docs)]
 pub enum Shell {
     Bash,
     Zsh,

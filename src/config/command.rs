@@ -24,7 +24,6 @@ pub enum CannotRun {
 
 impl CannotRun {
     /// Classifies an error of execve(2).
-    #[must_use]
     pub fn from_errno(errno: i32) -> Self {
         match Errno::from_raw(errno) {
             Errno::ENOENT | Errno::ENOTDIR => Self::NotFound,
@@ -45,7 +44,6 @@ pub(super) fn check_command(command: &[OsString]) -> Result<()> {
 }
 
 /// The error for a command that cannot be started. `alone`: it has no arguments.
-#[must_use]
 pub fn cannot_run(command: &OsStr, alone: bool, why: CannotRun) -> UserError {
     let error = |status, fact| UserError { status, fact, hint: None };
     let name = quote(command.as_bytes());
@@ -93,7 +91,7 @@ fn mount_without_exec(command: &Path) -> Option<PathBuf> {
 }
 
 /// Searches for `command` as execvp(3) will. Also returns `Ok` if the check is inconclusive.
-fn look_up(command: &OsStr) -> std::result::Result<(), CannotRun> {
+fn look_up(command: &OsStr) -> Result<(), CannotRun> {
     if command.as_bytes().contains(&b'/') {
         return check(Path::new(command));
     }
@@ -115,7 +113,7 @@ fn look_up(command: &OsStr) -> std::result::Result<(), CannotRun> {
     result
 }
 
-fn check(path: &Path) -> std::result::Result<(), CannotRun> {
+fn check(path: &Path) -> Result<(), CannotRun> {
     match std::fs::metadata(path) {
         Err(error) => match error.raw_os_error() {
             Some(

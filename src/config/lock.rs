@@ -49,7 +49,6 @@ pub fn token(given: &OsStr) -> Result<Token> {
 }
 
 /// The note that `status` and waiting runs show, joined into one line and truncated.
-#[must_use]
 pub fn note(given: Option<&OsStr>) -> Option<String> {
     let text = given.map(ToOwned::to_owned).or_else(|| variable("REDLOCK_RUN_NOTE"))?;
     let words = text.to_string_lossy().split_whitespace().collect::<Vec<_>>().join(" ");
@@ -118,7 +117,6 @@ pub fn slots(given: Option<&OsStr>) -> Result<u32> {
 }
 
 /// Describes this process for `status` and for waiting runs.
-#[must_use]
 pub fn holder(program: &str, note: Option<&str>) -> Holder {
     let host = nix::unistd::gethostname().unwrap_or_default();
     Holder::new(&user(), &host.to_string_lossy(), std::process::id(), program, note)

@@ -76,7 +76,6 @@ fn password_from(file: &Path, files: &mut Files) -> Result<Vec<u8>> {
 const LONGEST: usize = 64 * 1024;
 
 /// Returns the file that holds the password if its group or other users have access to it.
-#[must_use]
 pub fn loose_password_file(args: &ServerArgs) -> Option<PathBuf> {
     use std::os::unix::fs::PermissionsExt;
     let settings = || {

@@ -85,7 +85,7 @@ impl RunConfig {
         let holder = Holder { slots: (slots > 1).then_some(slots), ..holder };
         let command_number = fingerprint(command.iter().map(|word| word.as_bytes()));
         let argv = command.into_iter().map(|word| CString::new(word.into_vec()));
-        let argv: std::result::Result<Vec<_>, _> = argv.collect();
+        let argv: Result<Vec<_>, _> = argv.collect();
         let outer_runs = variable("REDLOCK_RUN_HELD").unwrap_or_default();
         let config = Self {
             options: LockOptions {

@@ -34,12 +34,10 @@ pub fn nodes(args: &ServerArgs) -> Result<(Nodes, bool)> {
         command: timeout("--command-timeout", args.command_timeout.as_deref(), DEFAULT_COMMAND)?,
     };
     let (access, is_default) = access(args, timeouts, &mut files)?;
-    let nodes = Nodes::new(access.clone(), timeouts);
-    let nodes = if files.may_change() {
-        nodes.renewed_by(&renewal(args.clone(), timeouts, files, access))
-    } else {
-        nodes
-    };
+    let mut nodes = Nodes::new(access.clone(), timeouts);
+    if files.may_change() {
+        nodes = nodes.renewed_by(&renewal(args.clone(), timeouts, files, access));
+    }
     Ok((nodes, is_default))
 }
 
@@ -62,22 +60,19 @@ fn renewal(args: ServerArgs, timeouts: Timeouts, files: Files, first: Vec<Access
 }
 
 fn access(args: &ServerArgs, timeouts: Timeouts, files: &mut Files) -> Result<(Vec<Access>, bool)> {
-    let mut found = addresses(args, files)?;
+    let found = addresses(args, files)?;
     let is_default = found.source == Source::Default;
     let master = found.settings.or("--sentinel", args.sentinel.as_deref(), "REDLOCK_RUN_SENTINEL");
-    if let Some(master) = &master {
-        found.master = Some(master_named(master, &found.addresses)?);
-    }
-    let master = found.master.as_ref().map(|(_, address)| address);
-    let is_used = found.addresses.iter().chain(master).any(|address| address.tls);
+    let master = master.map(|master| master_named(&master, &found.addresses)).transpose()?;
+    let master_address = master.as_ref().map(|(_, address)| address);
+    let is_used = found.addresses.iter().chain(master_address).any(|address| address.tls);
     let tls = tls::read(args, is_used, &found.settings, files)?;
     let mut access = |address: Address, source| {
         let credentials = credentials(args, &address, source == Source::Option, files)?;
         Ok(Access { address, credentials, tls: tls.clone(), find_master: None })
     };
-    let Some((master, mut address)) = found.master else {
-        let source = found.source;
-        let nodes = found.addresses.into_iter().map(|address| access(address, source));
+    let Some((master, mut address)) = master else {
+        let nodes = found.addresses.into_iter().map(|address| access(address, found.source));
         return Ok((nodes.collect::<Result<_>>()?, is_default));
     };
     address.credentials = from_settings(&found.settings, address.credentials);
@@ -122,9 +117,8 @@ enum Source {
 }
 
 struct Servers {
+    /// With `--sentinel`, these are the Sentinels.
     addresses: Vec<Address>,
-    /// With `--sentinel`: the master's name and connection settings. `addresses` then lists the Sentinels.
-    master: Option<(String, Address)>,
     source: Source,
     /// Empty unless the addresses came from the settings file.
     settings: Settings,
@@ -158,7 +152,7 @@ fn addresses(args: &ServerArgs, files: &mut Files) -> Result<Servers> {
         Source::Environment => contradiction(fact),
         _ => usage(fact),
     };
-    let mut found = Servers { addresses: Vec::new(), master: None, source, settings };
+    let mut found = Servers { addresses: Vec::new(), source, settings };
     let of_sentinels =
         found.settings.or("--sentinel", args.sentinel.as_deref(), "REDLOCK_RUN_SENTINEL").is_some();
     let port = if of_sentinels { SENTINEL_PORT } else { DEFAULT_PORT };

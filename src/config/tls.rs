@@ -74,13 +74,9 @@ pub(super) fn read(
 
 fn certificates(file: &Given, files: &mut Files) -> Result<Vec<CertificateDer<'static>>> {
     let text = files.read(Path::new(&file.value)).map_err(pem::Error::Io);
-    let read = text
-        .and_then(|text| CertificateDer::pem_slice_iter(text).collect::<std::result::Result<Vec<_>, _>>());
-    match read {
-        Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(unreadable(file, &pem::Error::NoItemsFound, "a certificate")),
-        Err(error) => Err(unreadable(file, &error, "a certificate")),
-    }
+    text.and_then(|text| CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>())
+        .and_then(|found| if found.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(found) })
+        .map_err(|error| unreadable(file, &error, "a certificate"))
 }
 
 fn unreadable(file: &Given, error: &pem::Error, wanted: &str) -> UserError {

@@ -4,14 +4,14 @@
 //! are stripped. Quotes and spaces may be part of a password: there they are kept, and a hint points them out if Redis
 //! rejects the password.
 
-use crate::duration;
+use crate::duration::{self, DurationError};
 use crate::escape::quote;
-use crate::exit_status::{UserError, contradiction, usage};
+use crate::exit_status::{ExitStatus, UserError, usage};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
 
-pub(super) type Result<T> = std::result::Result<T, UserError>;
+pub(super) type Result<T, E = UserError> = std::result::Result<T, E>;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -107,7 +107,9 @@ pub(super) fn password(value: Vec<u8>) -> Option<Vec<u8>> {
 }
 
 pub(super) fn option_duration(name: &str, text: &OsStr) -> Result<Duration> {
-    read_duration(text)
+    bare(text)
+        .to_str()
+        .map_or(Err(DurationError::NoNumber), duration::parse)
         .map_err(|reason| usage(format!("{name} {}: {reason}", quote(text.as_bytes()))).hint(duration::HINT))
 }
 
@@ -116,15 +118,7 @@ pub fn optional_duration(name: &str, text: Option<&OsStr>) -> Result<Option<Dura
 }
 
 pub(super) fn environment_duration(name: &str, text: &OsStr) -> Result<Duration> {
-    read_duration(text).map_err(|reason| {
-        contradiction(format!("{name} {}: {reason}", quote(text.as_bytes()))).hint(duration::HINT)
-    })
-}
-
-fn read_duration(text: &OsStr) -> std::result::Result<Duration, String> {
-    let text = bare(text);
-    let text = text.to_str().ok_or("not a duration")?;
-    duration::parse(text).map_err(|error| error.to_string())
+    option_duration(name, text).map_err(|error| UserError { status: ExitStatus::Config, ..error })
 }
 
 /// Splits a list of addresses at white space, or at a comma before a scheme. Both can also occur in a password or a

@@ -38,7 +38,9 @@ pub(super) struct Waiting<'a> {
     told: Option<String>,
     /// When the current outage began.
     away: Option<Instant>,
+    /// The waiting time at which the next message is due.
     next: Duration,
+    /// A transient line is on the terminal.
     showing: bool,
 }
 

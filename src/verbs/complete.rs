@@ -78,13 +78,10 @@ fn values(option: &Arg, current: &str) -> String {
         return locks(current).unwrap_or_default();
     }
     if option.get_id() == "signal" {
-        return (1..=31).filter(|signal| !matches!(signal, 9 | 19)).fold(
-            String::new(),
-            |mut list, signal| {
-                let _ = writeln!(list, "{}", signal_name(signal).trim_start_matches("SIG"));
-                list
-            },
-        );
+        let catchable = (1..=31).filter(|signal| !matches!(*signal, libc::SIGKILL | libc::SIGSTOP));
+        return catchable
+            .map(signal_name)
+            .fold(String::new(), |list, name| list + name.trim_start_matches("SIG") + "\n");
     }
     if option.get_value_hint() == ValueHint::FilePath {
         return "file".to_owned();

@@ -5,9 +5,8 @@ use anyhow::Result;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 
-/// Title and text of the sections that clap does not generate. [`section`] describes the format.
+/// Title and text of the sections that follow OPTIONS. [`section`] describes the format.
 const SECTIONS: &[(&str, &str)] = &[
-    ("DESCRIPTION", include_str!("man/description.txt")),
     ("EXIT STATUS", include_str!("man/exit_status.txt")),
     ("ENVIRONMENT", include_str!("man/environment.txt")),
     ("FILES", include_str!("man/files.txt")),
@@ -36,12 +35,9 @@ pub(super) fn man() -> Result<Vec<u8>> {
     Roff::new().control("nh", []).control("ad", ["l"]).to_writer(&mut page)?;
     man.render_name_section(&mut page)?;
     synopsis().to_writer(&mut page)?;
-    let mut sections = SECTIONS.iter();
-    if let Some((title, text)) = sections.next() {
-        section(title, text).to_writer(&mut page)?;
-    }
+    section("DESCRIPTION", include_str!("man/description.txt")).to_writer(&mut page)?;
     man.render_options_section(&mut page)?;
-    for (title, text) in sections {
+    for (title, text) in SECTIONS {
         section(title, text).to_writer(&mut page)?;
     }
     Ok(fold(&String::from_utf8(page)?).into_bytes())

@@ -111,7 +111,7 @@ fn examine(
     key: &Key,
     is_job_key: bool,
     report: &mut Report,
-) -> std::result::Result<Facts, Fault> {
+) -> Result<Facts, Fault> {
     let began = BootTime::now();
     let life = try_lock_cycle(nodes, index, key);
     let took = BootTime::now().after(began);
@@ -186,17 +186,13 @@ fn one_server(nodes: &Nodes, index: usize, report: &mut Report) {
     }
 }
 
-fn ask<R: Request>(nodes: &mut Nodes, index: usize, request: R) -> std::result::Result<R::Reply, Fault> {
+fn ask<R: Request>(nodes: &mut Nodes, index: usize, request: R) -> Result<R::Reply, Fault> {
     nodes.ask_one(index, request, BootTime::now() + TTL, &mut Never).expect("not interruptible")
 }
 
 /// Acquires, renews, waits for, releases and erases a temporary lock. The inner result is that of the wait, whose
 /// failure is not fatal: a run can poll instead.
-fn try_lock_cycle(
-    nodes: &mut Nodes,
-    index: usize,
-    key: &Key,
-) -> std::result::Result<std::result::Result<(), Fault>, Fault> {
+fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(), Fault>, Fault> {
     let name = [key.as_bytes(), b":check:", Token::random().to_string().as_bytes()].concat();
     let (scratch, outer_runs) = (Key::scratch(name), OuterRuns::default());
     let holder = Holder::new("check", "redlock-run", std::process::id(), "check", None);
@@ -249,8 +245,8 @@ fn each_right(
     nodes: &mut Nodes,
     index: usize,
     scratch: &Key,
-    outcome: std::result::Result<(), Fault>,
-) -> std::result::Result<(), Fault> {
+    outcome: Result<(), Fault>,
+) -> Result<(), Fault> {
     let missing = FaultKind::Denied(Denied::Command);
     if outcome.as_ref().is_err_and(|fault| fault.kind != missing) {
         return outcome;

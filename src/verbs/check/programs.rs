@@ -2,7 +2,6 @@
 
 use super::{Report, Verdict};
 use crate::escape::escape;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -43,9 +42,8 @@ fn what_cron_finds() -> String {
 
 /// Returns the version that `program --version` prints. Runs it under timeout(1), in case it hangs.
 fn version(program: &Path) -> Option<String> {
-    let args = ["-s", "KILL", "2"].map(OsString::from);
     let mut command = Command::new("timeout");
-    command.args(args).arg(program).arg("--version").stdin(Stdio::null());
+    command.args(["-s", "KILL", "2"]).arg(program).arg("--version").stdin(Stdio::null());
     let output = command.output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout);
     text.trim().strip_prefix("redlock-run ").map(|version| escape(version.as_bytes()))

@@ -34,20 +34,16 @@ fn role(facts: &Facts, report: &mut Report) {
 }
 
 fn memory(facts: &Facts, report: &mut Report) {
-    let policy = fact(facts, "maxmemory_policy");
-    let (verdict, text) = match (fact(facts, "maxmemory"), policy) {
+    let policy = escape(fact(facts, "maxmemory_policy").as_bytes());
+    let (verdict, text) = match (fact(facts, "maxmemory"), policy.as_str()) {
         (_, "") => (Verdict::CannotTell, "the server does not report its eviction policy".to_owned()),
         (_, "noeviction") => (Verdict::Ok, "it never drops keys (noeviction)".to_owned()),
         ("0", _) => (Verdict::Ok, "it has no memory limit, so no key is dropped".to_owned()),
         // These policies evict only keys with a TTL. Every lock has one, and perhaps few other keys do.
-        _ if policy.starts_with("volatile-") => (
-            Verdict::Warn,
-            format!("{}: when memory is full, the server drops locks first", escape(policy.as_bytes())),
-        ),
-        _ => (
-            Verdict::Warn,
-            format!("{}: when memory is full, the server may drop a lock", escape(policy.as_bytes())),
-        ),
+        _ if policy.starts_with("volatile-") => {
+            (Verdict::Warn, format!("{policy}: when memory is full, the server drops locks first"))
+        }
+        _ => (Verdict::Warn, format!("{policy}: when memory is full, the server may drop a lock")),
     };
     let hint = "CONFIG SET maxmemory-policy noeviction; for a managed service, in its parameter group";
     report.say(verdict, "memory", text, if verdict == Verdict::Warn { hint } else { "" });
