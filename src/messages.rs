@@ -10,8 +10,6 @@ use crate::stderr::{self, reason};
 use chrono::{DateTime, Local};
 use std::time::{Duration, SystemTime};
 
-/// Who holds a lock, as far as the value tells.
-#[must_use]
 pub fn holder(busy: &Busy) -> String {
     match Seen::parse(&busy.value) {
         Seen::Run(holder) => holder.describe(),
@@ -19,8 +17,7 @@ pub fn holder(busy: &Busy) -> String {
     }
 }
 
-/// Who holds a lock, for how long, and what they have to say about it.
-#[must_use]
+/// Describes a busy lock: its holder, how long it has been held, and the note.
 pub fn held_by(key: &Key, busy: &Busy) -> String {
     let Seen::Run(run) = Seen::parse(&busy.value) else {
         return format!("lock {key} is held by another tool");
@@ -35,8 +32,6 @@ pub fn held_by(key: &Key, busy: &Busy) -> String {
     )
 }
 
-/// How a run ended.
-#[must_use]
 pub fn how_it_ended(end: &RunEnd) -> String {
     match end {
         RunEnd::Status(0) => "ok".to_owned(),
@@ -47,8 +42,7 @@ pub fn how_it_ended(end: &RunEnd) -> String {
     }
 }
 
-/// The hint for a lock that never goes away by itself.
-#[must_use]
+/// Returns a hint if the lock has no expiry.
 pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
     let text = format!(
         "has no expiry; if its owner is gone: redlock-run release {} --force",
@@ -57,8 +51,7 @@ pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
     busy.expires_in.is_none().then(|| hint(&text))
 }
 
-/// The line about a lock that is held; with a hint where something is odd.
-#[must_use]
+/// [`held_by`], followed by when the lock expires, or by a hint if it never does.
 pub fn held(key: &Key, busy: &Busy) -> String {
     let fact = held_by(key, busy);
     match (busy.expires_in, no_expiry(key, busy)) {
@@ -68,7 +61,6 @@ pub fn held(key: &Key, busy: &Busy) -> String {
 }
 
 /// When a lock of `redlock-run acquire` runs out.
-#[must_use]
 pub fn end_of(token: Token) -> String {
     token.runs_out().map_or_else(
         || "the --ttl of its acquire is over".to_owned(),
@@ -76,15 +68,11 @@ pub fn end_of(token: Token) -> String {
     )
 }
 
-/// A hint line.
-#[must_use]
 pub fn hint(text: &str) -> String {
     format!("  hint: {text}")
 }
 
-/// What the system refused us, with its reason and a hint. The chain of causes in one line, and never a
-/// backtrace.
-#[must_use]
+/// Formats an operating system error: the chain of causes on one line, never a backtrace, and a hint if one applies.
 pub fn system(error: &anyhow::Error) -> String {
     let mut words = Vec::new();
     let mut number = None;
@@ -106,12 +94,10 @@ pub fn system(error: &anyhow::Error) -> String {
     format!("{fact}\n{}", hint(next))
 }
 
-/// A fault of Redis with its hint.
-#[must_use]
 pub fn fault(fault: &Fault, default_url: bool) -> String {
     let Fault { node, text, .. } = fault;
     let text = match fault.kind {
-        // Several nodes, each of which the text names.
+        // The fault covers several nodes, and its text already names them.
         _ if node.is_empty() => text.clone(),
         FaultKind::Denied(_) => format!("Redis refused {text}"),
         FaultKind::NoAnswer => format!("cannot reach Redis at {node}: {text}"),
@@ -131,42 +117,47 @@ fn how_to_name_a_redis() -> String {
     format!("set REDLOCK_RUN_URL=redis://HOST, for all runs in {SETTINGS_FILE}")
 }
 
-/// Tells of a run that uses the default address because nobody named one. Runs on several hosts then all get their lock,
-/// each from its own Redis.
+/// Warns that the default address is in use. Runs on different hosts then do not exclude each other, because each locks
+/// in its own Redis.
 pub fn no_redis_named() {
     let fact = format!("no Redis is named: using {DEFAULT_URL} on this host, which other hosts do not share");
     stderr::say(&format!("{fact}\n{}", hint(&how_to_name_a_redis())));
 }
 
-/// Why there is nothing to do for a run of `--once-per` that was asked for at `asked`; `None`: the usual case, which
-/// is only told where `all` is wanted.
-#[must_use]
-pub fn tick_is_done(mark: &TickRecord, asked: u64, period: Period, all: bool) -> Option<String> {
-    let ago = Duration::from_millis(asked.saturating_sub(mark.tick.requested_at));
-    let program = quote(mark.holder.program.as_bytes());
-    let holder = escape(mark.holder.holder.as_bytes());
-    // Two hosts may be a quarter of the period apart. A longer time is worth a look at the clocks.
-    (all || ago > period.length() / 4).then(|| {
+/// The message for a `--once-per` run whose tick is already done. Unless `verbose`, returns `None` in the usual case
+/// that both runs were requested at about the same time.
+pub fn tick_is_done(
+    tick_record: &TickRecord,
+    requested_at: u64,
+    period: Period,
+    verbose: bool,
+) -> Option<String> {
+    let ago = Duration::from_millis(requested_at.saturating_sub(tick_record.tick.requested_at));
+    let program = quote(tick_record.holder.program.as_bytes());
+    let holder = escape(tick_record.holder.holder.as_bytes());
+    // Hosts may be a quarter of the period apart. A larger gap is reported, because a clock may be wrong.
+    (verbose || ago > period.length() / 4).then(|| {
         format!("{program} was run by {holder} {} ago, which counts for this tick; nothing to do", show(ago))
     })
 }
 
-/// This tick was run, but by another command: one of the two would never run.
-#[must_use]
-pub fn tick_of_another(key: &Key, program: &str, mark: &TickRecord) -> String {
-    let (theirs, holder) = (quote(mark.holder.program.as_bytes()), escape(mark.holder.holder.as_bytes()));
-    let difference = if mark.holder.program == program { "with other arguments" } else { "another command" };
+/// The error when a different command has completed this tick: with a shared key, one of the two would never run.
+pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> String {
+    let (theirs, holder) =
+        (quote(tick_record.holder.program.as_bytes()), escape(tick_record.holder.holder.as_bytes()));
+    let difference =
+        if tick_record.holder.program == program { "with other arguments" } else { "another command" };
     let (key_text, program) = (escape(key.as_bytes()), escape(program.as_bytes()));
     let fact = format!("lock {key} was run for this tick by {theirs} ({holder}), {difference}");
     let own = format!("redlock-run --once-per … -k OTHER -- redlock-run -k {key_text} -- {program}");
-    let changed = "if you changed this one, leave --once-per out to run it now";
-    let text =
-        format!("give each crontab line a key of its own; {changed}; to keep two jobs apart as well: {own}");
+    let changed = "if you just edited this line, leave --once-per out to run it now";
+    let text = format!(
+        "give each crontab line a key of its own; {changed}; if the two jobs must also not overlap: {own}"
+    );
     format!("{fact}\n{}", hint(&text))
 }
 
-/// What a command ends with whose execve(2) failed with this number.
-#[must_use]
+/// The exit status after execve(2) failed with `errno`.
 pub fn not_executed(errno: i32) -> ExitStatus {
     match CannotRun::from_errno(errno) {
         CannotRun::NotFound => ExitStatus::NotFound,
@@ -174,15 +165,13 @@ pub fn not_executed(errno: i32) -> ExitStatus {
     }
 }
 
-/// Tells the fault that ends this program, and gives the status.
-#[must_use]
+/// Prints a fatal fault and returns its exit status.
 pub fn gave_up(fault: &Fault, default_url: bool) -> Ending {
     stderr::say(&self::fault(fault, default_url));
     status(fault.kind).into()
 }
 
-/// The exit status for a fault that was still there when we stopped trying.
-#[must_use]
+/// The exit status for a fault that retries did not resolve.
 pub const fn status(kind: FaultKind) -> ExitStatus {
     match kind {
         FaultKind::NoAnswer | FaultKind::CannotServe => ExitStatus::Unavailable,

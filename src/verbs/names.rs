@@ -13,7 +13,8 @@ pub(super) struct Names {
     patterns: Vec<Vec<u8>>,
 }
 
-/// Reads names; `key` checks one that is no pattern. A question mark alone makes none: locks may be called so.
+/// Splits names into patterns and exact keys, which `key` validates. Only `*` makes a name a pattern, since a lock's
+/// name may contain `?`.
 pub(super) fn read(
     names: &[OsString],
     key: impl Fn(&OsStr) -> Result<Key, UserError>,
@@ -33,7 +34,7 @@ impl Names {
         self.has_patterns() || self.keys.len() > 1
     }
 
-    /// The only lock, named exactly.
+    /// Returns the key if exactly one was given, and no pattern.
     pub(super) fn only(&self) -> Option<&Key> {
         self.keys.first().filter(|_| !self.may_be_several())
     }
@@ -43,27 +44,26 @@ impl Names {
     }
 }
 
-/// What the names have found.
-pub(super) struct Found<'a> {
-    /// In the order of their names.
+pub(super) struct Matches<'a> {
+    /// Sorted by name.
     pub(super) keys: Vec<Key>,
-    /// A pattern that no lock is like.
-    pub(super) without_any: Option<&'a [u8]>,
+    /// A pattern that matched no lock.
+    pub(super) unmatched: Option<&'a [u8]>,
 }
 
-/// Looks the patterns up.
+/// Returns the exact keys together with the locks that match the patterns.
 pub(super) fn find<'a>(
     nodes: &mut Nodes,
     names: &'a Names,
     interrupt: &mut dyn Interrupt,
-) -> Result<Result<Found<'a>, Fault>, Interrupted> {
-    let (mut keys, mut without_any) = (names.keys.clone(), None);
+) -> Result<Result<Matches<'a>, Fault>, Interrupted> {
+    let (mut keys, mut unmatched) = (names.keys.clone(), None);
     for pattern in &names.patterns {
         match list(nodes, pattern, interrupt)? {
-            Ok(found) if found.is_empty() => without_any = Some(pattern.as_slice()),
+            Ok(found) if found.is_empty() => unmatched = Some(pattern.as_slice()),
             Ok(found) => keys.extend(found),
             Err(fault) => return Ok(Err(fault)),
         }
     }
-    Ok(Ok(Found { keys: keys.into_iter().collect(), without_any }))
+    Ok(Ok(Matches { keys: keys.into_iter().collect(), unmatched }))
 }

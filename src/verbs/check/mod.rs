@@ -1,4 +1,4 @@
-//! `check`: whether a lock can be had here, and what would endanger it. Tries everything on a lock of its own.
+//! `check`: tests locking on a temporary key, and reports settings that put locks at risk.
 
 mod programs;
 mod server;
@@ -22,24 +22,23 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
-/// How long the trial lock would live if nobody released it.
+/// The TTL of the test lock, and the timeout of each request.
 const TTL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum Verdict {
     Ok,
-    /// It works, and may one day surprise.
+    /// Locking works, but there is a risk.
     Warn,
     Fail,
     CannotTell,
 }
 
-/// One line.
 #[derive(Serialize)]
 struct Finding {
     verdict: Verdict,
-    /// Empty: it is about all of them.
+    /// Empty if the finding is not about one node.
     node: String,
     about: &'static str,
     text: String,
@@ -47,10 +46,9 @@ struct Finding {
     hint: Option<String>,
 }
 
-/// What is found.
 #[derive(Default)]
 struct Report {
-    /// The node that is looked at; empty: all of them.
+    /// The node that new findings refer to; empty for general findings.
     node: String,
     findings: Vec<Finding>,
 }
@@ -62,7 +60,7 @@ impl Report {
     }
 }
 
-/// Prints a line for each thing that was looked at. The status is that of a run where none would work.
+/// Prints a line per finding. If a run would fail, returns the status that the run would exit with.
 pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     let key = config::key(Some(args.key.as_deref().unwrap_or("redlock-run".as_ref())))?;
     let (mut nodes, default_url) = config::nodes(&args.server)?;
@@ -72,18 +70,18 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
         report.say(
             Verdict::Warn,
             "address",
-            "no Redis is named: this host's own, which others do not share",
+            "no Redis is named: using the local one, which other hosts do not share",
             hint,
         );
     }
     if nodes.count() > 1 {
-        // A run takes all addresses of a cluster for one node too.
-        nodes.unite(&mut Never).expect("nobody interrupts");
+        // Treat all addresses of one cluster as a single node, as a run does.
+        nodes.unite(&mut Never).expect("not interruptible");
     }
     let (mut faults, mut servers) = (Vec::new(), Vec::new());
-    for place in 0..nodes.count() {
-        report.node = nodes.address(place).to_string();
-        match examine(&mut nodes, place, &key, args.key.is_some(), &mut report) {
+    for index in 0..nodes.count() {
+        report.node = nodes.address(index).to_string();
+        match examine(&mut nodes, index, &key, args.key.is_some(), &mut report) {
             Ok(facts) => servers.push(facts.get("run_id").cloned()),
             Err(fault) => faults.push(fault),
         }
@@ -93,7 +91,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     programs::look_for_others(&mut report);
     if let Some(file) = loose_password_file(&args.server) {
         let hint = format!("chmod go-rwx {}", escape(file.as_os_str().as_encoded_bytes()));
-        report.say(Verdict::Warn, "password", "the file that holds it can be read by others", &hint);
+        report.say(Verdict::Warn, "password", "the password file can be read by others", &hint);
     }
     show(args.json, &report.findings)?;
     let needed = Votes::majority(nodes.count());
@@ -106,28 +104,28 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     })
 }
 
-/// Everything about one node. An error keeps it from holding a lock.
+/// Checks one node. Returns an error if the node cannot hold a lock.
 fn examine(
     nodes: &mut Nodes,
-    place: usize,
+    index: usize,
     key: &Key,
-    is_a_jobs: bool,
+    is_job_key: bool,
     report: &mut Report,
-) -> std::result::Result<Facts, Fault> {
+) -> Result<Facts, Fault> {
     let began = BootTime::now();
-    let life = whole_life(nodes, place, key);
+    let life = try_lock_cycle(nodes, index, key);
     let took = BootTime::now().after(began);
-    let facts = ask(nodes, place, Info);
+    let facts = ask(nodes, index, Info);
     let waited = match life {
         Ok(waited) => waited,
-        Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && !is_a_jobs => {
-            let text = format!("{}, which was only a trial's", fault.text);
+        Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && !is_job_key => {
+            let text = format!("{}, which is only a test key", fault.text);
             report.say(Verdict::CannotTell, "lock", text, "name the key of a job: redlock-run check KEY");
             return Err(fault);
         }
         Err(fault) => {
             let refused = matches!(fault.kind, FaultKind::Denied(Denied::Key | Denied::Command));
-            let hint = if refused { Some(nodes.acl_line(place, key)) } else { fault.hint.clone() };
+            let hint = if refused { Some(nodes.acl_line(index, key)) } else { fault.hint.clone() };
             report.say(Verdict::Fail, "lock", fault.text.clone(), &hint.unwrap_or_default());
             return Err(fault);
         }
@@ -137,39 +135,39 @@ fn examine(
     report.say(Verdict::Ok, "lock", text, "");
     if let Err(fault) = waited {
         let text = match fault.kind {
-            FaultKind::Denied(Denied::NotOffered) => "it has no BLPOP".to_owned(),
+            FaultKind::Denied(Denied::NotOffered) => "the server has no BLPOP".to_owned(),
             _ => fault.text,
         };
-        let text = format!("{text}: runs that wait for a lock ask again and again");
+        let text = format!("{text}: runs that wait for a lock will poll");
         report.say(Verdict::Warn, "waiting", text, "");
     }
     if let Ok(facts) = &facts {
         server::judge(facts, report);
-        others(nodes, place, facts, report);
+        others(nodes, index, facts, report);
     } else {
-        let text = "this user may not ask for INFO: eviction, persistence and replicas are not looked at";
+        let text = "this user may not run INFO: eviction, persistence and replicas are not checked";
         report.say(Verdict::CannotTell, "server", text, "");
     }
-    server::encryption(nodes.address(place), report);
+    server::encryption(nodes.address(index), report);
     Ok(facts.unwrap_or_default())
 }
 
-/// Servers that may take the place of this one.
-fn others(nodes: &mut Nodes, place: usize, facts: &Facts, report: &mut Report) {
+/// Checks the servers that could replace this one: replicas, and other addresses of its host name.
+fn others(nodes: &mut Nodes, index: usize, facts: &Facts, report: &mut Report) {
     if facts.get("cluster_enabled").is_none_or(|enabled| enabled != "1") {
-        server::replicas(nodes.address(place), facts, report);
-        one_server(nodes, place, report);
-    } else if let Ok(cluster) = ask(nodes, place, Members)
+        server::replicas(nodes.address(index), facts, report);
+        one_server(nodes, index, report);
+    } else if let Ok(cluster) = ask(nodes, index, Members)
         && let Some((Endpoint::Tcp(host, port), replicas)) = cluster.weakest()
     {
         server::can_fail_over(&format!("{host}:{port}"), replicas, report);
     }
 }
 
-/// Each host takes the first address of a name that answers: all must lead to the same server.
-fn one_server(nodes: &Nodes, place: usize, report: &mut Report) {
+/// Checks that all addresses of a host name lead to one server, since each client uses the first that responds.
+fn one_server(nodes: &Nodes, index: usize, report: &mut Report) {
     let mut servers: Vec<(String, String)> = Vec::new();
-    let addresses = nodes.at_each_address(place);
+    let addresses = nodes.at_each_address(index);
     if addresses.len() < 2 {
         return;
     }
@@ -183,22 +181,18 @@ fn one_server(nodes: &Nodes, place: usize, report: &mut Report) {
     if servers.len() > 1 {
         let ips: Vec<_> = servers.into_iter().map(|(_, ip)| ip).collect();
         let text = format!("this name leads to different servers: {}", ips.join(" and "));
-        let hint = "name one of them; else two hosts may each get the lock, from another server";
+        let hint = "name one of them; else two hosts may each get the lock from a different server";
         report.say(Verdict::Fail, "address", text, hint);
     }
 }
 
-fn ask<R: Request>(nodes: &mut Nodes, place: usize, request: R) -> std::result::Result<R::Reply, Fault> {
-    nodes.ask_one(place, request, BootTime::now() + TTL, &mut Never).expect("nobody interrupts")
+fn ask<R: Request>(nodes: &mut Nodes, index: usize, request: R) -> Result<R::Reply, Fault> {
+    nodes.ask_one(index, request, BootTime::now() + TTL, &mut Never).expect("not interruptible")
 }
 
-/// Takes a lock that nobody else uses, with all that a run ever does; and removes it. Gives what came of waiting for its
-/// release: a run that cannot be woken asks again.
-fn whole_life(
-    nodes: &mut Nodes,
-    place: usize,
-    key: &Key,
-) -> std::result::Result<std::result::Result<(), Fault>, Fault> {
+/// Acquires, renews, waits for, releases and erases a temporary lock. The inner result is that of the wait, whose
+/// failure is not fatal: a run can poll instead.
+fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(), Fault>, Fault> {
     let name = [key.as_bytes(), b":check:", Token::random().to_string().as_bytes()].concat();
     let (scratch, outer_runs) = (Key::scratch(name), OuterRuns::default());
     let holder = Holder::new("check", "redlock-run", std::process::id(), "check", None);
@@ -215,11 +209,11 @@ fn whole_life(
         newest: None,
     };
     let mut waited = Ok(());
-    let outcome = ask(nodes, place, taken).and_then(|grant| {
+    let outcome = ask(nodes, index, taken).and_then(|grant| {
         let Grant::Taken { fencing, tick } = grant else { return Ok(()) };
-        ask(nodes, place, Extend { key: &scratch, token, ttl: TTL, outer_runs: &outer_runs })?;
+        ask(nodes, index, Extend { key: &scratch, token, ttl: TTL, outer_runs: &outer_runs })?;
         let slots = std::slice::from_ref(&scratch);
-        match ask(nodes, place, AwaitRelease { slots, longest: Duration::ZERO }) {
+        match ask(nodes, index, AwaitRelease { slots, longest: Duration::ZERO }) {
             Err(fault)
                 if fault.kind.is_temporary() || fault.kind == FaultKind::Denied(Denied::NotOffered) =>
             {
@@ -235,55 +229,55 @@ fn whole_life(
             succeeded: None,
         };
         let schedule = Schedule::default();
-        let mark = TickRecord { tick: Tick::default(), command: 0, holder: holder.clone(), schedule };
+        let tick_record = TickRecord { tick: Tick::default(), command: 0, holder: holder.clone(), schedule };
         let records = RunRecords {
             record: Some(record),
-            tick_record: Some(FinishedTick { tick_record: mark, ticks: vec![tick], period }),
+            tick_record: Some(FinishedTick { tick_record, ticks: vec![tick], period }),
         };
-        ask(nodes, place, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
+        ask(nodes, index, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
         Ok(())
     });
-    let outcome = each_right(nodes, place, &scratch, outcome);
-    let erased = ask(nodes, place, erase(&scratch));
+    let outcome = each_right(nodes, index, &scratch, outcome);
+    let erased = ask(nodes, index, erase(&scratch));
     outcome.and(erased).map(|()| waited)
 }
 
-/// Refuses with the name of the right that is missing; also of one that a run seldom needs.
+/// Tries each required Redis command separately, so that the error names the denied one, even if runs rarely use it.
 fn each_right(
     nodes: &mut Nodes,
-    place: usize,
+    index: usize,
     scratch: &Key,
-    outcome: std::result::Result<(), Fault>,
-) -> std::result::Result<(), Fault> {
+    outcome: Result<(), Fault>,
+) -> Result<(), Fault> {
     let missing = FaultKind::Denied(Denied::Command);
     if outcome.as_ref().is_err_and(|fault| fault.kind != missing) {
         return outcome;
     }
-    let refused = |command: &&'static str| ask(nodes, place, run_alone(scratch, command)).err();
+    let refused = |command: &&'static str| ask(nodes, index, run_alone(scratch, command)).err();
     NEEDED.iter().filter_map(refused).find(|fault| fault.kind == missing).map_or(outcome, Err)
 }
 
-/// What shows only when all nodes are seen. True: some of them are the same, and no run would start.
+/// Checks the nodes as a group. Returns `true` if two are the same server, in which case no run would start.
 fn together(nodes: &Nodes, servers: &[Option<String>], report: &mut Report) -> bool {
     let count = nodes.count();
     if count == 1 {
         return false;
     }
-    let (well, needed) = (servers.len(), Votes::majority(count));
-    let verdict = match well {
-        _ if well == count => Verdict::Ok,
-        _ if well >= needed => Verdict::Warn,
+    let (usable, needed) = (servers.len(), Votes::majority(count));
+    let verdict = match usable {
+        _ if usable == count => Verdict::Ok,
+        _ if usable >= needed => Verdict::Warn,
         _ => Verdict::Fail,
     };
     report.say(
         verdict,
         "majority",
-        format!("{well} of {count} nodes can hold a lock, {needed} are needed"),
+        format!("{usable} of {count} nodes can hold a lock, {needed} are needed"),
         "",
     );
     if count.is_multiple_of(2) {
         let text = format!("{count} nodes tolerate no more failures than {}", count - 1);
-        report.say(Verdict::Warn, "majority", text, "take one away, or add one");
+        report.say(Verdict::Warn, "majority", text, "add or remove one node");
     }
     let named_twice =
         servers.iter().flatten().any(|id| servers.iter().flatten().filter(|other| *other == id).count() > 1);

@@ -1,4 +1,4 @@
-//! Which locks are asked for, and what is found of them.
+//! Selects the locks to show, and reads them from Redis.
 
 use super::state::{Lock, Standing, State};
 use crate::cli::StatusArgs;
@@ -11,14 +11,13 @@ use crate::node::{Fault, Never, Nodes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 
-/// Where nothing is known of a lock, so many slots are looked at: a run begins with any of them.
+/// How many slots to probe if the first is unused: a run starts at a random slot.
 const LIKELY_SLOTS: u32 = 10;
 
-/// What is asked for.
 pub(super) enum Wanted {
-    /// Locks, each with so many slots; `None`: as many as its runs have told.
+    /// Exact keys and the value of `--slots`. Without it, the number that their runs recorded is used.
     Keys(Vec<Key>, Option<u32>),
-    /// All locks that are like one of these.
+    /// All locks that match one of these patterns.
     Patterns(Vec<Vec<u8>>),
 }
 
@@ -37,14 +36,14 @@ impl Wanted {
         Ok(Self::Keys(keys.collect::<Result<_, _>>()?, slots))
     }
 
-    /// A lock's name may have a question mark in it: then this is a pattern only if it finds another lock.
+    /// A lock's name may contain `?`, so a single such name counts as a pattern only if it matches a different lock.
     pub(super) fn resolve(self, nodes: &mut Nodes) -> Self {
         if let Self::Patterns(patterns) = &self
             && let [name] = patterns.as_slice()
             && !name.contains(&b'*')
             && let Ok(key) = Key::new(name.clone())
             && list(nodes, name, &mut Never)
-                .expect("nobody interrupts")
+                .expect("not interruptible")
                 .is_ok_and(|found| found.iter().all(|one| *one == key))
         {
             return Self::Keys(vec![key], None);
@@ -52,27 +51,28 @@ impl Wanted {
         self
     }
 
-    /// Whether somebody has named the locks, and so said that there should be runs.
+    /// Whether the user gave exact keys, and so expects these locks to have runs.
     pub(super) const fn is_named(&self) -> bool {
         matches!(self, Self::Keys(..))
     }
 
-    /// What stands at the locks, and what their runs have left at `side_keys`.
+    /// Reads the locks and their `side_keys`.
     pub(super) fn find(&self, nodes: &mut Nodes, side_keys: &[SideKey]) -> Result<Vec<Lock>, Fault> {
         match self {
             Self::Keys(keys, given) => {
-                let mut look = |key: &Key| look(nodes, key, side_keys);
-                let lock = |key: &Key| Ok(Lock { slots: slots(key, *given, &mut look)?, key: key.clone() });
+                let mut inspect_slot = |key: &Key| inspect_slot(nodes, key, side_keys);
+                let lock =
+                    |key: &Key| Ok(Lock { slots: slots(key, *given, &mut inspect_slot)?, key: key.clone() });
                 keys.iter().map(lock).collect()
             }
             Self::Patterns(patterns) => {
                 let mut found = BTreeSet::new();
                 for pattern in patterns {
-                    found.extend(list(nodes, pattern, &mut Never).expect("nobody interrupts")?);
+                    found.extend(list(nodes, pattern, &mut Never).expect("not interruptible")?);
                 }
                 let mut locks: BTreeMap<Key, Vec<State>> = BTreeMap::new();
                 for key in found {
-                    locks.entry(key.without_slot()).or_default().push(look(nodes, &key, side_keys)?);
+                    locks.entry(key.without_slot()).or_default().push(inspect_slot(nodes, &key, side_keys)?);
                 }
                 Ok(locks.into_iter().map(|(key, slots)| Lock { key, slots }).collect())
             }
@@ -80,30 +80,30 @@ impl Wanted {
     }
 }
 
-fn look(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fault> {
-    let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never).expect("nobody interrupts")?;
+fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fault> {
+    let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never).expect("not interruptible")?;
     Ok(State::new(key.clone(), found))
 }
 
-/// The slots of a lock: `given`, or as many as one of its runs has told. Of a lock whose runs were all of an older release, those
-/// up to the last one that is known.
+/// Reads the `given` number of slots, or else the number that a run recorded. Older releases record none: then the
+/// result ends at the last slot that has a holder or a record.
 fn slots(
     key: &Key,
     given: Option<u32>,
-    look: &mut dyn FnMut(&Key) -> Result<State, Fault>,
+    inspect_slot: &mut dyn FnMut(&Key) -> Result<State, Fault>,
 ) -> Result<Vec<State>, Fault> {
-    let mut slots = vec![look(key)?];
+    let mut slots = vec![inspect_slot(key)?];
     let is_unused = slots[0].state == Standing::Free && !slots[0].is_known();
     let is_a_slot = key.without_slot() != *key;
-    let mut told = given.or_else(|| if is_a_slot { Some(1) } else { slots[0].slots() });
+    let mut count = given.or_else(|| if is_a_slot { Some(1) } else { slots[0].slots() });
     let mut number = 1;
-    while number < told.unwrap_or(if is_unused { LIKELY_SLOTS } else { 1 }) {
+    while number < count.unwrap_or(if is_unused { LIKELY_SLOTS } else { 1 }) {
         number += 1;
-        let slot = look(&key.slot(number))?;
-        told = told.or_else(|| slot.slots());
+        let slot = inspect_slot(&key.slot(number))?;
+        count = count.or_else(|| slot.slots());
         slots.push(slot);
     }
-    while told.is_none() && slots.len() > 1 && slots.last().is_some_and(|slot| !slot.is_known()) {
+    while count.is_none() && slots.len() > 1 && slots.last().is_some_and(|slot| !slot.is_known()) {
         slots.pop();
     }
     Ok(slots)
