@@ -1,7 +1,7 @@
 //! What the job finds in its environment.
 
 use std::borrow::Cow;
-use std::ffi::{CStr, CString, c_char};
+use std::ffi::{CStr, c_char};
 use std::io::Write;
 
 /// Never passed on from the caller: it would be another lock's number.
@@ -14,53 +14,53 @@ const LISTEN_PIDFDID: &[u8] = b"LISTEN_PIDFDID";
 /// Digits of the largest pid, and the end of the string.
 const ROOM_FOR_PID: usize = 11;
 
-/// An entry of the job's environment.
-pub(super) enum Entry {
-    Text(Cow<'static, CStr>),
-    /// `NAME=`, and room for the job's pid, which is not known before the fork.
-    WithPid(Vec<u8>),
+/// Upper limit for the number of variables that a run adds.
+const MOST_ADDITIONS: usize = 16;
+
+/// The job's environment. It is prepared before the fork and completed after it, when no memory may be allocated.
+pub(super) struct Environment {
+    /// An owned entry is `NAME=` and room for the job's pid. Each ends with a zero.
+    entries: Vec<Cow<'static, [u8]>>,
+    /// Room for the list that the kernel gets.
+    pointers: Vec<*const c_char>,
 }
 
-impl Entry {
-    /// The text, with the pid of this process where one belongs. Nothing is allocated: this is called between fork and exec.
-    pub(super) fn complete(&mut self) -> *const c_char {
-        match self {
-            Self::Text(text) => text.as_ptr(),
-            Self::WithPid(bytes) => {
-                let start = bytes.len() - ROOM_FOR_PID;
-                let _ = write!(&mut bytes[start..], "{}\0", std::process::id());
-                bytes.as_ptr().cast()
-            }
+impl Environment {
+    /// A service manager sends sockets (`LISTEN_PID`) to the process that it has started, `our_pid`, or expects signs of life
+    /// from it (`WATCHDOG_PID`). The job does that work, so these entries get the job's pid.
+    pub(super) fn new(mut caller: Vec<&'static CStr>, our_pid: Option<u32>) -> Self {
+        let names_us = |entry: &CStr| {
+            let number = || entry.to_str().ok()?.split_once('=')?.1.parse().ok();
+            name(entry).ends_with(b"PID") && our_pid.is_some() && number() == our_pid
+        };
+        let listens = caller.iter().any(|entry| name(entry) == b"LISTEN_PID" && names_us(entry));
+        caller.retain(|entry| name(entry) != FENCING && !(listens && name(entry) == LISTEN_PIDFDID));
+        let room = caller.len() + MOST_ADDITIONS;
+        let mut entries = Vec::with_capacity(room);
+        for entry in caller {
+            let with_pid = names_us(entry).then(|| [name(entry), b"=", &[0; ROOM_FOR_PID]].concat());
+            entries.push(with_pid.map_or(entry.to_bytes_with_nul().into(), Cow::Owned));
         }
+        Self { entries, pointers: Vec::with_capacity(room + 1) }
     }
-}
 
-/// The caller's environment, and the additions in place of entries with the same names.
-///
-/// A service manager sends sockets (`LISTEN_PID`) or expects signs of life (`WATCHDOG_PID`) from the process that it has
-/// started: `our_pid`. The job does that work, so these entries get the job's pid.
-pub(super) fn environment(
-    caller: &[&'static CStr],
-    additions: Vec<CString>,
-    our_pid: Option<u32>,
-) -> Vec<Entry> {
-    let names_us = |entry: &CStr| {
-        let number = || entry.to_str().ok()?.split_once('=')?.1.parse().ok();
-        name(entry).ends_with(b"PID") && our_pid.is_some() && number() == our_pid
-    };
-    let listens = caller.iter().any(|entry| names_us(entry) && name(entry) == b"LISTEN_PID");
-    let mut dropped = vec![FENCING];
-    dropped.extend(additions.iter().map(|addition| name(addition)).chain(listens.then_some(LISTEN_PIDFDID)));
-    let mut entries = Vec::with_capacity(caller.len() + additions.len());
-    for entry in caller.iter().filter(|entry| !dropped.contains(&name(entry))) {
-        entries.push(if names_us(entry) {
-            Entry::WithPid([name(entry), b"=", &[0; ROOM_FOR_PID]].concat())
-        } else {
-            Entry::Text(Cow::Borrowed(entry))
-        });
+    /// Returns the list for execve(2). The `additions` replace the caller's entries of the same names.
+    pub(super) fn complete(&mut self, additions: impl Iterator<Item = &'static CStr>) -> &[*const c_char] {
+        for addition in additions {
+            let name = name(addition);
+            self.entries.retain(|entry| !matches!(entry.strip_prefix(name), Some([b'=' | 0, ..])));
+            self.entries.push(addition.to_bytes_with_nul().into());
+        }
+        for entry in &mut self.entries {
+            if let Cow::Owned(bytes) = entry {
+                let start = bytes.len() - ROOM_FOR_PID;
+                let _ = write!(&mut bytes[start..], "{}", std::process::id());
+            }
+            self.pointers.push(entry.as_ptr().cast());
+        }
+        self.pointers.push(std::ptr::null());
+        &self.pointers
     }
-    entries.extend(additions.into_iter().map(|addition| Entry::Text(Cow::Owned(addition))));
-    entries
 }
 
 fn name(entry: &CStr) -> &[u8] {
@@ -69,16 +69,15 @@ fn name(entry: &CStr) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use super::{Entry, environment};
+    use super::Environment;
     use std::ffi::CStr;
 
     /// The environment as the job would see it.
     fn seen(caller: &[&'static CStr]) -> Vec<String> {
-        let text = |mut entry: Entry| {
-            // SAFETY: what `complete` gives is a string that lives as long as `entry`.
-            unsafe { CStr::from_ptr(entry.complete()) }.to_str().unwrap().to_owned()
-        };
-        environment(caller, vec![c"KEY=new".into()], Some(7)).into_iter().map(text).collect()
+        let mut environment = Environment::new(caller.to_vec(), Some(7));
+        let entries = environment.complete([c"KEY=new"].into_iter()).iter().take_while(|it| !it.is_null());
+        // SAFETY: the strings live as long as `environment`.
+        entries.map(|entry| unsafe { CStr::from_ptr(*entry) }.to_str().unwrap().to_owned()).collect()
     }
 
     #[test]

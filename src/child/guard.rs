@@ -104,13 +104,11 @@ fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
     let alarm = Alarm::new().unwrap_or_else(|errno| refused(errno));
     let ours = [wrapper.as_fd().as_raw_fd(), children.as_raw_fd(), alarm.as_fd().as_raw_fd()];
     let shared = plan.shared;
-    let (order, leaves_session) = wait_for_start(plan, wrapper, ours);
-    match order {
-        Ok(Order::Start) => {}
+    let leader = match start_job(plan, wrapper, ours) {
+        Ok(Some(leader)) => leader.unwrap_or_else(|errno| refused(errno)).as_raw(),
+        Ok(None) => sys::exit_now(0),
         Err(_) => release_and_end(shared, ours, release_lock),
-        _ => sys::exit_now(0),
-    }
-    let leader = start(plan, leaves_session, wrapper).unwrap_or_else(|errno| refused(errno)).as_raw();
+    };
     let mut shutdown = Shutdown::new(plan, leader, OtherChildren::default());
     let mut tell = |report| wrapper.send(report);
     if !shutdown.is_over(&mut tell) {
@@ -148,35 +146,46 @@ fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
     }
 }
 
-/// Waits for the wrapper's first order, and finds out whether this process must leave its session when the job starts.
-fn wait_for_start(plan: Plan, wrapper: &ToWrapper, ours: [i32; 3]) -> (Result<Order, TryRecvError>, bool) {
+/// Starts the job when the wrapper has the lock. `None`: the run ends without a job. An error: the wrapper is dead.
+///
+/// The job's process is forked while Redis answers, and then only has to execute the command. If the run has to wait for the
+/// lock, that process is killed, and another one is forked later.
+fn start_job(
+    plan: Plan,
+    wrapper: &ToWrapper,
+    ours: [i32; 3],
+) -> Result<Option<nix::Result<Pid>>, TryRecvError> {
     let must_leave = || plan.group == Group::Shared || group_is_orphaned(plan.wrapper_group);
-    // Asked while Redis answers, when it costs no time.
-    let leaves = must_leave();
-    let mut fds = [PollFd::new(wrapper.as_fd(), PollFlags::POLLIN)];
-    if poll(&mut fds, PollTimeout::from(AT_ONCE)) != Ok(0) {
-        return (wrapper.wait_for(), leaves);
+    plan.shared.hold(Hold::Guard);
+    let (forked, leaves_session) = (plan.launch(wrapper), must_leave());
+    let _ = poll(&mut [PollFd::new(wrapper.as_fd(), PollFlags::POLLIN)], PollTimeout::from(AT_ONCE));
+    let mut order = wrapper.receive();
+    if order == Ok(Order::Start) {
+        return Ok(Some(forked.inspect(|leader| let_run(plan, *leader, leaves_session))));
     }
-    // The run has to wait for the lock. When the wrapper closes a connection, the guard must not keep it open.
-    sys::close_inherited_but(ours);
-    let order = wrapper.wait_for();
-    // The shell that could have resumed the job may have ended meanwhile.
-    (order, must_leave())
+    if let Ok(unused) = forked {
+        sys::send(unused.as_raw(), libc::SIGKILL);
+        sys::wait_for(unused.as_raw());
+    }
+    if order == Err(TryRecvError::Empty) {
+        // When the wrapper closes a connection during the wait, the guard must not keep it open.
+        sys::close_inherited_but(ours);
+        order = wrapper.wait_for();
+    }
+    // `must_leave` again: the shell that could have resumed the job may have ended during the wait.
+    Ok((order? == Order::Start)
+        .then(|| plan.launch(wrapper).inspect(|leader| let_run(plan, *leader, must_leave()))))
 }
 
-/// Forks the job, and then leaves the session if the table in this module's documentation says so.
-fn start(plan: Plan, leaves_session: bool, wrapper: &ToWrapper) -> nix::Result<Pid> {
-    if !leaves_session {
-        return plan.launch(wrapper);
+/// Lets the job go on, after leaving the session if the table in this module's documentation says so.
+fn let_run(plan: Plan, leader: Pid, leaves_session: bool) {
+    if leaves_session {
+        // setsid() fails while a process group with our pid exists, and the job is still in it: move it first, then us.
+        let _ = setpgid(leader, plan.first_group(leader));
+        let _ = setpgid(Pid::from_raw(0), plan.wrapper_group);
+        let _ = setsid();
     }
-    plan.shared.hold(Hold::Guard);
-    let leader = plan.launch(wrapper)?;
-    // setsid() fails while a process group with our pid exists, and the job may still be in it: move it first, then us.
-    let _ = setpgid(leader, plan.first_group(leader));
-    let _ = setpgid(Pid::from_raw(0), plan.wrapper_group);
-    let _ = setsid();
     plan.shared.let_go(Hold::Guard);
-    Ok(leader)
 }
 
 /// Continues a wrapper that has stopped with the job, when another process has continued the job alone. Gives the moment of

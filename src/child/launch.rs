@@ -1,10 +1,10 @@
 //! Starts the job: everything between fork and exec.
 
 use super::end::EndReason;
-use super::environment::environment;
+use super::environment::Environment;
 use super::inherited;
 use super::message::{Report, ToWrapper};
-use super::shared_state::SharedState;
+use super::shared_state::{Hold, SharedState};
 use super::sys::{self, Image};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
@@ -60,8 +60,7 @@ impl Plan {
         let parent = getpid();
         // Made before the fork: the child must not allocate. If another thread held the allocator's lock at the fork, the
         // child would wait for it for ever.
-        let added = self.shared.additions();
-        let image = Image::new(self.argv, environment(&sys::raw_environment(), added, inherited::pid()));
+        let image = Image::new(self.argv, Environment::new(sys::raw_environment(), inherited::pid()));
         // Never freed: after the fork, the kernel would copy each page that the allocator writes to.
         let mut image = std::mem::ManuallyDrop::new(image);
         // SAFETY: the child makes system calls alone, until it executes something or ends.
@@ -84,10 +83,11 @@ fn become_job(shared: SharedState, image: &mut Image, parent: Pid, group: Pid, w
     if getppid() != parent {
         return;
     }
+    shared.wait_while_held(Hold::Guard);
     let _ = setpgid(Pid::from_raw(0), group);
     // From now on the wrapper passes signals on to the group.
     wrapper.send(Report::Started(getpid().as_raw()));
-    shared.wait_while_held();
+    shared.wait_while_held(Hold::Wrapper);
     // The lease may be over: wrapper or guard may have been stopped since the lock was taken.
     if !shared.claim_start() {
         wrapper.send(Report::NotRun(EndReason::NeverStarted));
@@ -101,5 +101,5 @@ fn become_job(shared: SharedState, image: &mut Image, parent: Pid, group: Pid, w
     }
     // Signals that came since the fork are pending and are delivered here, or by the new program.
     let _ = inherited::mask().thread_set_mask();
-    wrapper.send(Report::NotRun(EndReason::ExecFailed(image.execute() as i32)));
+    wrapper.send(Report::NotRun(EndReason::ExecFailed(image.execute(shared.additions()) as i32)));
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! redlock-run   main thread: one poll loop over file descriptors; passes signals on, waits for the end
 //!  └ guard      forked first, while there is one thread: parent and subreaper of everything below
-//!     └ job     forked by the guard when there is a lock
+//!     └ job     forked by the guard, and executed when there is a lock
 //! ```
 //!
 //! A wrapper that is killed or stopped cannot end the job. So the job's parent is a small process of its own, the *guard*.

@@ -8,7 +8,7 @@ use crate::clock::BootTime;
 use crate::lease::Lease;
 use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap_anonymous};
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering::SeqCst};
 
@@ -31,7 +31,7 @@ struct Fields {
 #[derive(Clone, Copy, Debug)]
 #[repr(u32)]
 pub(super) enum Hold {
-    /// The guard, which has to leave the session first.
+    /// The guard, which waits for the lock, and may have to leave the session first.
     Guard = 1,
     /// The wrapper, which has to give the job the signals that came before it was in its group.
     Wrapper = 2,
@@ -87,10 +87,13 @@ impl SharedState {
         }
     }
 
-    pub(super) fn additions(self) -> Vec<CString> {
-        let bytes: Vec<u8> = self.additions.iter().map(|byte| byte.load(SeqCst)).collect();
-        let entries = bytes.split(|byte| *byte == 0).take_while(|entry| !entry.is_empty());
-        entries.filter_map(|entry| CString::new(entry).ok()).collect()
+    /// In the job, after [`Self::claim_start`]. Does not allocate.
+    pub(super) fn additions(self) -> impl Iterator<Item = &'static CStr> {
+        // SAFETY: the additions are written once, before the job may start, and the memory is never unmapped.
+        let bytes =
+            unsafe { std::slice::from_raw_parts(self.additions.as_ptr().cast::<u8>(), self.additions.len()) };
+        let entries = bytes.split_inclusive(|byte| *byte == 0).take_while(|entry| entry.len() > 1);
+        entries.filter_map(|entry| CStr::from_bytes_with_nul(entry).ok())
     }
 
     /// Sets the token before Redis is asked for the lock: if this process is killed, the guard releases the lock with it.
@@ -137,7 +140,7 @@ impl SharedState {
         self.fields.may_start.store(true, SeqCst);
     }
 
-    /// The job will not be executed before [`Self::let_go`]. To be called before it is forked.
+    /// The job will not be executed before [`Self::let_go`]. To be called before it is told to start.
     pub(super) fn hold(self, by: Hold) {
         self.fields.held_by.fetch_or(by as u32, SeqCst);
     }
@@ -150,10 +153,12 @@ impl SharedState {
         }
     }
 
-    /// In the job: waits until no process holds it. Neither allocates nor takes a lock.
-    pub(super) fn wait_while_held(self) {
+    /// In the job: waits until `by` has called [`Self::let_go`]. Neither allocates nor takes a lock.
+    pub(super) fn wait_while_held(self, by: Hold) {
         let (held_by, no_limit) = (&self.fields.held_by, std::ptr::null::<libc::timespec>());
-        while let value @ 1.. = held_by.load(SeqCst) {
+        while let value = held_by.load(SeqCst)
+            && value & by as u32 != 0
+        {
             // SAFETY: the memory is never unmapped. The call returns at once when the value has changed since.
             unsafe { libc::syscall(libc::SYS_futex, held_by.as_ptr(), libc::FUTEX_WAIT, value, no_limit) };
         }

@@ -222,6 +222,8 @@ impl Job {
         match (report, self.phase) {
             (Report::Started(pid), Phase::Starting) => self.phase = Phase::Running(pid),
             (Report::NotRun(reason), _) => self.phase = Phase::Failed(reason),
+            // The job's process was killed while it waited for the lock, when it still had the guard's name.
+            (Report::Ended(_), Phase::Starting) => self.phase = Phase::Failed(EndReason::NoGuard),
             (Report::Ended(status), Phase::Running(pid)) => {
                 let now = BootTime::now();
                 // It was killed with its lease while it waited to be executed.

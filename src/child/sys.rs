@@ -1,7 +1,7 @@
 //! System calls that need `unsafe`, and those that several files use.
 
 use super::end::JobStatus;
-use super::environment::Entry;
+use super::environment::Environment;
 use crate::clock::BootTime;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
@@ -173,23 +173,21 @@ pub(super) fn raw_environment() -> Vec<&'static CStr> {
 /// A program with its arguments and its environment, as execve(2) wants them.
 pub(super) struct Image {
     argv: Vec<*const c_char>,
-    environment: Vec<Entry>,
-    /// Room for the list that the kernel gets: no memory may be allocated when it is filled.
-    pointers: Vec<*const c_char>,
+    environment: Environment,
 }
 
 impl Image {
     /// `argv` must not be empty.
-    pub(super) fn new(argv: &'static [CString], environment: Vec<Entry>) -> Self {
+    pub(super) fn new(argv: &'static [CString], environment: Environment) -> Self {
         let argv = argv.iter().map(|word| word.as_ptr()).chain([std::ptr::null()]).collect();
-        Self { argv, pointers: Vec::with_capacity(environment.len() + 1), environment }
+        Self { argv, environment }
     }
 
     /// execvpe(3): PATH search as in the C library, `/bin/sh` for scripts without `#!`. Returns on failure.
-    pub(super) fn execute(&mut self) -> Errno {
-        self.pointers.extend(self.environment.iter_mut().map(Entry::complete).chain([std::ptr::null()]));
+    pub(super) fn execute(&mut self, additions: impl Iterator<Item = &'static CStr>) -> Errno {
+        let environment = self.environment.complete(additions);
         // SAFETY: both lists are NULL-terminated and their strings live as long as `self`; argv is not empty.
-        unsafe { libc::execvpe(self.argv[0], self.argv.as_ptr(), self.pointers.as_ptr()) };
+        unsafe { libc::execvpe(self.argv[0], self.argv.as_ptr(), environment.as_ptr()) };
         Errno::last()
     }
 }
