@@ -2,6 +2,7 @@
 //! runs that are started by hand, summer time, and lines whose gaps differ (`REDLOCK_TRIALS` is their number); and real
 //! runs, whose marks are moved in time.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use redlock_run::clock::BootTime;
@@ -98,22 +99,22 @@ impl Line {
                 runs.push(random.number(*tick..latest));
             }
         }
-        runs.sort_unstable();
         runs
     }
 
-    /// Plays a fleet. `run` gets the last run's tick and when the next one is asked for, and says what that leaves; `None`:
-    /// its tick is done.
-    fn play(
-        &self,
-        random: &mut Rng,
-        mut run: impl FnMut(Period, Option<Tick>, u64) -> Option<Tick>,
-    ) -> Count {
+    /// Plays a fleet with random troubles.
+    fn play(&self, random: &mut Rng, rule: impl Rule) -> Count {
         let ticks = self.ticks(random.number(110..120)..random.number(130..160));
+        self.count(&ticks, self.fleet(&ticks, random), rule)
+    }
+
+    /// Lets `rule` decide about each request, and counts the ticks that got no run or several.
+    fn count(&self, ticks: &[u64], mut requests: Vec<u64>, mut rule: impl Rule) -> Count {
         let mut last = None;
         let mut runs = vec![0; ticks.len() + 1];
-        for asked in self.fleet(&ticks, random) {
-            if let Some(left) = run(self.period(), last, asked) {
+        requests.sort_unstable();
+        for asked in requests {
+            if let Some(left) = rule(self.period(), last.as_ref(), asked) {
                 last = Some(left);
                 runs[ticks.partition_point(|tick| *tick <= asked)] += 1;
             }
@@ -127,10 +128,10 @@ impl Line {
     }
 
     /// Plays many fleets.
-    fn judge(&self, run: impl Fn(Period, Option<Tick>, u64) -> Option<Tick>) -> Count {
+    fn judge(&self, rule: impl Rule + Copy) -> Count {
         let mut sum = Count::default();
         for fleet in 0..trials(30) {
-            let count = self.play(&mut Rng::new(11, fleet.into()), &run);
+            let count = self.play(&mut Rng::new(11, fleet.into()), rule);
             sum = Count {
                 ticks: sum.ticks + count.ticks,
                 missed: sum.missed + count.missed,
@@ -153,23 +154,56 @@ fn millis(length: Duration) -> u64 {
     u64::try_from(length.as_millis()).expect("a short time")
 }
 
-/// What the script `tick.lua` decides.
-fn today(period: Period, last: Option<Tick>, asked: u64) -> Option<Tick> {
-    let [length, apart] = [period.length(), period.apart()].map(millis);
-    let next = |last: Tick| {
-        let next = last.phase.unwrap_or(last.requested_at + length - apart.max(length / 4));
-        next.min(last.requested_at + length)
-    };
-    last.is_none_or(|last| asked >= next(last)).then(|| period.tick(asked, last.as_ref()))
+/// Gets the last tick's record and the time of a request. Returns the new record; `None`: the tick is done.
+trait Rule: FnMut(Period, Option<&TickRecord>, u64) -> Option<TickRecord> {}
+impl<F: FnMut(Period, Option<&TickRecord>, u64) -> Option<TickRecord>> Rule for F {}
+
+fn record((tick, schedule): (Tick, Schedule)) -> TickRecord {
+    static HOLDER: LazyLock<Holder> = LazyLock::new(|| Holder::new("u", "h", 1, "p", None));
+    TickRecord { tick, command: 1, holder: HOLDER.clone(), schedule }
+}
+
+/// What `acquire.lua` decides.
+fn today(period: Period, last: Option<&TickRecord>, asked: u64) -> Option<TickRecord> {
+    let next = |last: Tick| last.phase.expect("new").min(last.requested_at + millis(period.length()));
+    last.is_none_or(|last| asked >= next(last.tick)).then(|| record(Schedule::after(last, period, asked)))
 }
 
 /// What the first releases decide: a run takes three quarters of a period.
-fn once(period: Period, last: Option<Tick>, asked: u64) -> Option<Tick> {
-    let is_done = last.is_some_and(|last| asked < last.requested_at + millis(period.length()) * 3 / 4);
-    (!is_done).then_some(Tick { requested_at: asked, ..Tick::default() })
+fn once(period: Period, last: Option<&TickRecord>, asked: u64) -> Option<TickRecord> {
+    let is_done = last.is_some_and(|last| asked < last.tick.requested_at + millis(period.length()) * 3 / 4);
+    (!is_done).then(|| record((Tick { requested_at: asked, ..Tick::default() }, Schedule::default())))
 }
 
-/// Two outages at the same time of two days look like a schedule. The first releases are wrong in one of 20 ticks.
+/// One trouble at a time, at any time up to shortly before the next tick, and within a day.
+#[test]
+fn no_tick_is_missed_or_run_twice_for_a_late_host_a_run_by_hand_a_late_fleet_or_summer_time() {
+    for line in STEADY.iter().chain(&UNSTEADY) {
+        let check = |trouble: &str, ticks: &[u64], requests: Vec<u64>| {
+            let count = line.count(ticks, requests, today);
+            assert!(count.missed + count.twice == 0, "{}, {trouble}: {count:?}", line.shown);
+        };
+        let two_hosts =
+            |ticks: &[u64]| ticks.iter().flat_map(|tick| [*tick, tick + 2000]).collect::<Vec<_>>();
+        let ticks = &line.ticks(0..0)[..30];
+        for trial in 0..trials(100) {
+            let mut random = Rng::new(13, trial.into());
+            let tick = random.one_of(&ticks[12..24]);
+            let latest = line.period.min(DAY) - millis(line.period().apart()) * 3 / 2;
+            let late = [(); 2].map(|()| tick + random.number(0..latest));
+            let mut requests = [two_hosts(ticks), late.into()].concat();
+            check("a late host and a run by hand", ticks, requests.clone());
+            requests.retain(|asked| ![tick, tick + 2000].contains(asked));
+            check(&format!("the whole fleet late by {:?} ms", late.map(|late| late - tick)), ticks, requests);
+            if line.period > HOUR && trial % 10 == 0 {
+                let ticks = line.ticks(random.number(101..130)..random.number(130..160));
+                check("summer time", &ticks, two_hosts(&ticks));
+            }
+        }
+    }
+}
+
+/// All troubles at random, also one right after another: two outages at the same time of two days look like a schedule. The first releases are wrong in one of 20 ticks.
 #[test]
 fn of_each_tick_one_run_is_done_where_the_gaps_are_whole_periods() {
     for line in &STEADY {
@@ -246,12 +280,16 @@ fn the_script_decides_as_the_model_does() {
     };
     for line in STEADY.iter().chain(&UNSTEADY) {
         let mut asks = 0;
-        line.play(&mut Rng::new(12, 0), |period, last, asked| {
-            let expected = today(period, last, asked);
+        line.play(&mut Rng::new(12, 0), |period, last: Option<&TickRecord>, asked| {
+            let left = today(period, last, asked);
             asks += 1;
             if asks > 200 {
-                return expected;
+                return left;
             }
+            // The script does not read the pauses, so they are not moved in time.
+            let last = last.map(|last| last.tick);
+            let without_pauses = last.map(|tick| record((tick, Schedule::default())));
+            let expected = today(period, without_pauses.as_ref(), asked).map(|left| left.tick);
             let close = |found: Option<Tick>| match (found, expected) {
                 (Some(found), Some(expected)) => {
                     found.phase.expect("new").abs_diff(expected.phase.expect("new")) < 1000
@@ -261,7 +299,7 @@ fn the_script_decides_as_the_model_does() {
             };
             // A moment between the two clocks may make the difference, but not each time.
             assert!((0..5).any(|_| close(script(period, last, asked))), "{}: {last:?} {asked}", line.shown);
-            expected
+            left
         });
     }
 }

@@ -4,7 +4,7 @@
 //! `--once-per` gives the shortest time between two ticks, but many schedules also pause at night or at weekends. The
 //! record therefore keeps the recent pauses, and a pause is expected again a day or a week later.
 
-use super::tick::millis;
+use super::tick::{millis, since};
 use super::{Holder, Period, Tick};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -15,7 +15,8 @@ const MOST_PAUSES: usize = 14;
 /// How many bytes of a tick record the scripts read.
 const LONGEST_RECORD: usize = 1100;
 
-const DAY: u64 = 24 * 3600;
+const HOUR: u64 = 3600;
+const DAY: u64 = 24 * HOUR;
 
 /// The last completed tick, as stored at `K:tick`.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -55,8 +56,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule to store for a run requested at `requested_at`. `before` is the previous tick record.
-    pub fn after(before: Option<&TickRecord>, period: Period, requested_at: u64) -> Self {
+    /// The tick and the schedule to store for a run requested at `requested_at`. `before` is the previous tick record.
+    pub fn after(before: Option<&TickRecord>, period: Period, requested_at: u64) -> (Tick, Self) {
         let mut pauses = Vec::new();
         if let Some(before) = before {
             let gap = Duration::from_millis(requested_at.saturating_sub(before.tick.requested_at));
@@ -66,7 +67,30 @@ impl Schedule {
             pauses.extend(&before.schedule.pauses);
             pauses.truncate(MOST_PAUSES);
         }
-        Self { period: Some(millis(period.length())), pauses }
+        let schedule = Self { period: Some(millis(period.length())), pauses };
+        let mut tick = period.tick(requested_at, before.map(|before| &before.tick));
+        if before.is_some_and(|before| !period.knows_phase(&before.tick))
+            && let Some(begin) = schedule.next_usual_tick(period, requested_at)
+        {
+            tick.phase = tick.phase.min(Some(begin));
+        }
+        (tick, schedule)
+    }
+
+    /// When the next tick begins, judging by the times of the day (or hour) at which pauses have often begun or ended. A line
+    /// such as `0 8,12,18 * * *` has no phase, so this keeps a late run from taking its next tick away.
+    fn next_usual_tick(&self, period: Period, requested_at: u64) -> Option<u64> {
+        let cycle = [HOUR, DAY].into_iter().find(|cycle| period.length().as_secs() < *cycle)? * 1000;
+        let apart = millis(period.apart());
+        let ends = || self.pauses.iter().flat_map(|(from, gap)| [*from, from.saturating_add(*gap)]);
+        let ends = || ends().map(|end| end.min(requested_at / 1000) * 1000);
+        let recurs = |end: &u64| {
+            ends().any(|other| other > end + apart && since(*end, other + apart / 8, cycle) <= apart / 4)
+        };
+        // A usual time shortly before or after the request is this run's own tick: clocks differ, and summer time begins.
+        let from = requested_at.saturating_sub(apart / 2);
+        let next = from + ends().filter(recurs).map(|end| since(from, end, cycle)).min()?;
+        (next > requested_at + apart * 5 / 4).then(|| next - apart)
     }
 
     /// The shortest time between two ticks, if the record has it.
@@ -99,11 +123,9 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY, LONGEST_RECORD, Schedule, TickRecord, millis};
+    use super::{DAY, HOUR, LONGEST_RECORD, Schedule, TickRecord, millis};
     use crate::lease::{Holder, Period, Tick};
     use std::time::Duration;
-
-    const HOUR: u64 = 3600;
 
     /// Simulates six weeks of runs at `times` (seconds after midnight) on the days that `runs` selects. Returns the
     /// days on which a tick was wrongly considered overdue.
@@ -120,8 +142,7 @@ mod tests {
                         alarms.push(day);
                     }
                 }
-                let schedule = Schedule::after(last.as_ref(), period, requested_at);
-                let tick = Tick { requested_at, ..Tick::default() };
+                let (tick, schedule) = Schedule::after(last.as_ref(), period, requested_at);
                 let holder = Holder::new("root", "web1", 7, "report", None);
                 last = Some(TickRecord { tick, command: 1, holder, schedule });
             }

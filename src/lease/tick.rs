@@ -6,7 +6,7 @@
 //!
 //! Some runs are off schedule, because their host was down or a user started them. They must not cause the next tick to
 //! be skipped. So the record learns the schedule from runs that are whole periods apart. If no runs ever are (say, with
-//! gaps of 4, 6 and 14 hours), every run counts as on time.
+//! gaps of 4, 6 and 14 hours), `schedule.rs` learns the usual times from the gaps.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -50,16 +50,14 @@ impl Period {
     /// | with no previous tick, perhaps started by hand | soon: only runs that come within [`Self::apart`] are skipped |
     /// | whole periods after the last run, or when the schedule says | one period after this run |
     /// | at another time | when the schedule says; if that is not known, three quarters of a period after this run |
-    pub fn tick(self, requested_at: u64, before: Option<&Tick>) -> Tick {
+    pub(super) fn tick(self, requested_at: u64, before: Option<&Tick>) -> Tick {
         let [period, apart, day] = [self.0, self.apart(), DAY].map(millis);
         let Some(before) = before else {
             return Tick { requested_at, phase: Some(requested_at + apart), steady: 0 };
         };
-        // Below a day, require repeated fits: one gap of "0 8,12,18 * * *" can fit by chance, but not two in a row. A
-        // daily line always runs at the same time, so one fit is enough.
-        let is_known = before.steady >= if period < day { 3 } else { 1 };
         // Ignore a phase that was stored with a longer period.
-        let schedule = before.phase.filter(|phase| is_known && *phase <= before.requested_at + period);
+        let schedule =
+            before.phase.filter(|phase| self.knows_phase(before) && *phase <= before.requested_at + period);
         let fits = |tick: u64| {
             let distance = period.min(day);
             let off = since(tick, requested_at, distance);
@@ -79,6 +77,12 @@ impl Period {
         }
     }
 
+    /// Below a day this takes repeated fits: one gap of `0 8,12,18 * * *` can fit by chance, but not two in a row. A daily
+    /// line always runs at the same time, so one fit is enough.
+    pub(super) fn knows_phase(self, tick: &Tick) -> bool {
+        tick.steady >= if self.0 < DAY { 3 } else { 1 }
+    }
+
     /// The TTL of a tick record.
     pub fn memory(self) -> Duration {
         (self.0 * 2).max(MEMORY)
@@ -86,7 +90,7 @@ impl Period {
 }
 
 /// (`requested_at` − `tick`) modulo `period`, never negative.
-fn since(tick: u64, requested_at: u64, period: u64) -> u64 {
+pub(super) fn since(tick: u64, requested_at: u64, period: u64) -> u64 {
     (requested_at.cast_signed() - tick.cast_signed()).rem_euclid(period.cast_signed()).cast_unsigned()
 }
 

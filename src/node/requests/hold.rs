@@ -54,9 +54,7 @@ impl Request for Acquire<'_> {
             [Value::Int(1), fencing, requested_at, tick_record] => {
                 let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
                 let tick = |(period, _): (Period, _)| {
-                    let (requested_at, before) = (text(requested_at).ok()?.parse().ok()?, before.as_ref());
-                    let tick = period.tick(requested_at, before.map(|tick_record| &tick_record.tick));
-                    Some((tick, Schedule::after(before, period, requested_at)))
+                    Some(Schedule::after(before.as_ref(), period, text(requested_at).ok()?.parse().ok()?))
                 };
                 Ok(Grant::Taken { fencing: text(fencing)?.parse().ok(), tick: self.once_per.and_then(tick) })
             }
