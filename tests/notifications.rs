@@ -6,7 +6,7 @@ use crate::support::cluster::Cluster;
 use crate::support::jobs::{KEY, SLEEPS, sh};
 use crate::support::sentinels::{MASTER, Watched};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Run, Running, Server, trials, wait_until};
+use crate::support::{Mode, Proxy, Run, Running, Server, trials, wait_until};
 
 fn listeners(server: &Server) -> u64 {
     let info: String = server.redis.query(&["INFO", "clients"]);
@@ -126,6 +126,28 @@ fn without_the_right_to_it_a_run_hears_of_a_loss_with_its_next_renewal() {
     wait_until("it is renewed", SOON, || server.redis.calls("pexpire") > before + 1);
     assert_eq!(listeners(&server), 0);
     ends_after(run, || server.redis.tell(&["DEL", KEY]));
+}
+
+/// As twemproxy does on any command that it does not know.
+#[test]
+fn a_proxy_that_hangs_up_on_hello_ends_no_job() {
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    proxy.replace("HELLO", &["QUIT"]);
+    let run = sh(&server, &["-q", "--ttl", "6s"], "sleep 7").env("REDLOCK_RUN_URL", proxy.url());
+    run.finish().expect_status(0);
+}
+
+#[test]
+fn a_run_listens_again_after_an_outage() {
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    let _run = sh(&server, &["--ttl", "15s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url()).spawn();
+    wait_until("it listens", SOON, || listeners(&server) == 1);
+    proxy.set(Mode::Reset);
+    wait_until("new connections fail, too", SOON, || proxy.seen().connections > 2 && listeners(&server) == 0);
+    proxy.set(Mode::Pass);
+    wait_until("it listens again", SOON, || listeners(&server) == 1);
 }
 
 /// As a proxy does that keeps no connection.

@@ -237,7 +237,8 @@ impl RenewerThread {
             // Exit if the mutex is poisoned or `stop` has taken the nodes.
             let Ok(mut nodes) = nodes.lock() else { return };
             let Some(nodes) = nodes.as_mut() else { return };
-            if listeners.is_empty() {
+            // Not in a retry: the subscription may be the reason for the failure.
+            if failed == 0 {
                 nodes.listen();
             }
             let ttl = if may_be_lost { CHECK_ONLY_TTL } else { self.options.timing.ttl() };

@@ -83,7 +83,7 @@ impl Nodes {
 
     /// Makes the next renewal subscribe to change notifications for the lock.
     pub fn listen(&mut self) {
-        self.nodes.iter_mut().for_each(|node| node.connection.wants_to_listen = true);
+        self.nodes.iter_mut().for_each(|node| node.connection.listen());
     }
 
     /// Returns whether a change notification has arrived, and descriptors that become readable on the next one or on
@@ -308,7 +308,7 @@ impl Nodes {
                 match side_key {
                     Some(side_key) if !node.names.has(side_key) => {}
                     Some(SideKey::Fence) if fault.kind == FaultKind::Denied(Denied::Key) => {
-                        let text = format!("{} (the counter of fencing tokens, {key}:fence)", fault.text);
+                        let text = format!("{} (the counter of fencing tokens for {key})", fault.text);
                         let line = fault.hint.unwrap_or_default();
                         let hint = Some(format!("turn fencing tokens off with --no-trace, or: {line}"));
                         return Ok(Err(Fault { text, hint, ..fault }));

@@ -73,7 +73,9 @@ pub(super) struct Connection {
     pub(super) current: CurrentAccess,
     timeouts: Timeouts,
     /// Whether the next renewal subscribes to change notifications.
-    pub(super) wants_to_listen: bool,
+    wants_to_listen: bool,
+    /// Whether a subscription has ever worked here. `None`: none was tried.
+    has_listened: Option<bool>,
     state: State,
     /// The request that is sent as soon as the connection is ready.
     outgoing: Option<Outgoing>,
@@ -102,6 +104,7 @@ impl Connection {
             current: CurrentAccess { access, renewal: None, last_success: None },
             timeouts,
             wants_to_listen: false,
+            has_listened: None,
             state: State::Closed,
             outgoing: None,
             unsent: Vec::new(),
@@ -187,10 +190,17 @@ impl Connection {
     pub(super) fn listener(&mut self) -> Option<(bool, BorrowedFd<'_>)> {
         match &mut self.state {
             State::Session(session) if session.listens && !session.has_pending() => {
+                self.has_listened = Some(true);
                 Some((session.stream.was_notified(), session.stream.waits_for().0))
             }
             _ => None,
         }
+    }
+
+    /// Makes the next renewal subscribe, unless the server has only ever hung up on that.
+    pub(super) fn listen(&mut self) {
+        self.wants_to_listen |= self.has_listened != Some(false);
+        self.has_listened.get_or_insert(false);
     }
 
     /// Stops waiting for answers. The next request has a new connection.
