@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal::SIGTERM;
+use nix::sys::signal::Signal::{SIGHUP, SIGTERM};
 
 use crate::support::bash::Bash;
 use crate::support::jobs::{KEY, holding, sh};
@@ -128,13 +128,36 @@ fn on_a_terminal_force_asks_first() {
     let server = Server::start();
     run(&server, &["acquire", "--ttl", "1h", KEY]).any_output().expect_status(0);
     let mut bash = Bash::start(&server);
-    for (answer, there) in [("no", true), ("yes", false)] {
+    for (answer, there) in [("no\n", true), ("\x03", true), ("yes\n", false)] {
         bash.type_line(&format!("redlock-run release --force {KEY}"));
         bash.pty.read_until("Type yes");
-        bash.pty.write(&format!("{answer}\n"));
+        bash.pty.write(answer);
         bash.next_prompt();
         assert_eq!(server.redis.exists(KEY), there);
     }
+}
+
+#[test]
+fn force_needs_only_a_majority_of_the_nodes() {
+    let mut servers = [(); 3].map(|()| Server::start());
+    let urls = servers.each_ref().map(Server::url).join(" ");
+    let run = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish();
+    run(&["acquire", "--ttl", "1h", KEY]).any_output().expect_status(0);
+    servers[1].kill();
+    run(&["release", "--force", KEY]).stderr_contains("is released").expect_status(0);
+    run(&["-n", "--key", KEY, "true"]).expect_status(0);
+}
+
+#[test]
+fn under_nohup_acquire_goes_on_waiting_after_a_hang_up() {
+    let server = Server::start();
+    let holder = holding(&server, &[]);
+    let line = ["redlock-run", "acquire", "--url", &server.url(), "--ttl", "1h", KEY];
+    let mut waiter = Run::of("nohup", line).spawn();
+    wait_until("it waits", SOON, || server.waiters() == 1);
+    waiter.signal(SIGHUP);
+    holder.signal(SIGTERM);
+    waiter.finish().any_output().expect_status(0);
 }
 
 #[test]

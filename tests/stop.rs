@@ -121,6 +121,17 @@ fn on_several_nodes_a_majority_is_enough() {
 }
 
 #[test]
+fn a_refused_request_is_not_reported_as_sent() {
+    let server = Server::start();
+    let _run = holding(&server, &[]);
+    server.redis.tell(&["ACL", "SETUSER", "viewer", "on", ">secret", "~*", "+@all", "-set"]);
+    let outcome =
+        Run::on(&server, ["stop", "--user", "viewer", KEY]).env("REDLOCK_RUN_PASSWORD", "secret").finish();
+    outcome.check(!outcome.stderr_text().contains("asked"), "no claim that the job was asked");
+    outcome.any_output().expect_status(77);
+}
+
+#[test]
 fn where_no_job_holds_the_lock_the_status_says_so() {
     let server = Server::start();
     stop(&server, &[KEY]).stderr_contains("lock 'job' is free").expect_status(1);

@@ -6,13 +6,14 @@ use crate::cli::ReleaseArgs;
 use crate::clock::BootTime;
 use crate::config;
 use crate::exit_status::{Ending, ExitStatus, usage};
-use crate::lease::{Key, Token};
+use crate::lease::{Key, Token, Votes};
 use crate::lock::{Released, inspect, release as give_back};
 use crate::messages;
-use crate::node::{Fault, Force, Nodes};
+use crate::node::{Fault, Force, Nodes, pause_for};
 use crate::stderr::{flush, say};
 use anyhow::{Context, Result};
 use std::io::{BufRead, IsTerminal};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 /// How long to retry while Redis is unreachable. Unlike a run's lock, this one may not expire for hours.
@@ -48,7 +49,7 @@ fn release_ours(
     };
     let until = BootTime::now() + RETRY_FOR;
     let (mut released, mut lost) = (0, false);
-    for key in &keys {
+    for (index, key) in keys.iter().enumerate() {
         match give_back(nodes, key, token, None, until, signals) {
             Released::Yes => released += 1,
             // A pattern may also match locks that were never held with this token.
@@ -57,7 +58,7 @@ fn release_ours(
                 lost = true;
                 say(&format!("lock {key} is not held with this token; nothing was changed"));
             }
-            Released::Unconfirmed(fault) => return unconfirmed(key, token, fault, default_url),
+            Released::Unconfirmed(fault) => return unconfirmed(&keys[index..], token, fault, default_url),
             Released::Interrupted => return signals.ending(),
         }
     }
@@ -71,9 +72,10 @@ fn release_ours(
     if lost || released == 0 { ExitStatus::LockLost.into() } else { ExitStatus::Success.into() }
 }
 
-fn unconfirmed(key: &Key, token: Token, fault: Fault, default_url: bool) -> Ending {
+fn unconfirmed(left: &[Key], token: Token, fault: Fault, default_url: bool) -> Ending {
     let stays = if fault.maybe_done { "may stay" } else { "stays" };
-    let text = format!("{}; lock {key} {stays} until {}", fault.text, messages::end_of(token));
+    let others = if left.len() > 1 { format!(", as may {} more", left.len() - 1) } else { String::new() };
+    let text = format!("{}; lock {} {stays} until {}{others}", fault.text, left[0], messages::end_of(token));
     let again = "run this again once Redis answers; 79 then means that the lock has been released";
     let hint = fault.hint.clone().or_else(|| Some(again.to_owned()));
     messages::gave_up(&Fault { text, hint, ..fault }, default_url)
@@ -106,21 +108,22 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
             return Ok(ExitStatus::NotALock.into());
         }
     }
-    if std::io::stdin().is_terminal() && !confirmed()? {
+    if std::io::stdin().is_terminal()
+        && let Some(ending) = ask_user(signals)?
+    {
         say("nothing was changed");
-        return Ok(ExitStatus::LockLost.into());
+        return Ok(ending);
     }
     let Ok(answers) = nodes.ask(Force { key, value: &found.busy.value }, BootTime::NEVER, signals) else {
         return Ok(signals.ending());
     };
-    let mut freed = false;
-    for answer in answers.into_iter().flatten() {
-        match answer {
-            Ok(answer) => freed |= answer.reply,
-            Err(fault) => return Ok(messages::gave_up(&fault, default_url)),
-        }
+    let replies: Vec<bool> = answers.iter().flatten().flatten().map(|answer| answer.reply).collect();
+    if replies.len() < Votes::majority(nodes.count())
+        && let Some(fault) = answers.into_iter().flatten().find_map(Result::err)
+    {
+        return Ok(messages::gave_up(&fault, default_url));
     }
-    if !freed {
+    if !replies.contains(&true) {
         say(&format!("lock {key} has changed hands meanwhile; nothing was changed"));
         return Ok(ExitStatus::LockLost.into());
     }
@@ -128,10 +131,15 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
     Ok(ExitStatus::Success.into())
 }
 
-fn confirmed() -> Result<bool> {
+/// Returns how to end, unless the user types yes.
+fn ask_user(signals: &mut UntilSignal) -> Result<Option<Ending>> {
     say("if the holder is still running, a second run may overlap with it. Type yes to release the lock:");
     flush();
+    let terminal = std::io::stdin().as_fd().try_clone_to_owned().context("cannot read the answer")?;
+    if pause_for(&[terminal], BootTime::NEVER, signals).is_err() {
+        return Ok(Some(signals.ending()));
+    }
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer).context("cannot read the answer")?;
-    Ok(answer.trim() == "yes")
+    Ok((answer.trim() != "yes").then_some(ExitStatus::LockLost.into()))
 }

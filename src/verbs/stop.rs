@@ -8,6 +8,7 @@ use crate::cli::StopArgs;
 use crate::clock::BootTime;
 use crate::config;
 use crate::duration::show;
+use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{Backoff, Holder, Key, Seen, SideKey, Token, Votes, holders_token};
 use crate::lock::inspect;
@@ -39,7 +40,6 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
                 Ok(job) => job,
                 Err(status) => return Ok(status.into()),
             };
-            say(&format!("asked {} to end", holder.describe()));
             let limit = limit.map_or(BootTime::NEVER, |limit| began + limit);
             let ended = wait_for_end(&mut nodes, &key, token, &holder, limit, &mut signals)?;
             Ok(match ended {
@@ -112,7 +112,7 @@ fn wait_for_end(
 ) -> Result<Result<bool, Fault>, Interrupted> {
     let (began, mut between) =
         (BootTime::now(), Backoff::new(Duration::from_millis(50), Duration::from_secs(1)));
-    let (mut hinted, mut answered) = (false, began);
+    let (mut asked, mut hinted, mut answered) = (false, false, began);
     loop {
         let answers = nodes.ask(Stop { key, token }, BootTime::NEVER, signals)?;
         let (mut running, mut ended, mut faults) = (0, 0, Vec::new());
@@ -122,6 +122,9 @@ fn wait_for_end(
                 Ok(_) => ended += 1,
                 Err(fault) => faults.push(fault),
             }
+        }
+        if running > 0 && !std::mem::replace(&mut asked, true) {
+            say(&format!("asked {} to end", holder.describe()));
         }
         let (now, majority) = (BootTime::now(), Votes::majority(nodes.count()));
         if ended > nodes.count() - majority {
@@ -138,7 +141,7 @@ fn wait_for_end(
             return Ok(Ok(false));
         }
         if now.after(began) >= SLOW && !std::mem::replace(&mut hinted, true) {
-            let host = holder.host();
+            let host = escape(holder.host().as_bytes());
             say(&format!(
                 "it has not ended yet: the job is slow to exit, or runs under an older redlock-run that ignores stop\n{}",
                 messages::hint(&format!("on {host}: kill {}", holder.pid))
