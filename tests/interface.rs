@@ -162,3 +162,18 @@ fn json_has_every_member_that_a_release_has_given_it() {
     }
     assert!(findings.iter().any(|finding| finding.contains("hint")));
 }
+
+/// A name that a release accepts for a lock cannot be taken away later.
+#[test]
+fn these_names_are_reserved_and_no_others() {
+    let server = Server::start();
+    for (status, suffixes) in [
+        (78, "wake fence last tick newest runs intent holds slot:2 wake:7"),
+        (0, "queue shared last:7 runs:1 slot stop history"),
+    ] {
+        for suffix in suffixes.split(' ') {
+            let run = Run::on(&server, ["--key", &format!("job:{suffix}"), "true"]);
+            run.finish().any_output().expect_status(status);
+        }
+    }
+}
