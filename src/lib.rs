@@ -1,20 +1,19 @@
 //! flock(1) for a fleet: run a command while holding a named Redis lock.
 //!
-//! `redlock-run --key job -- ./backup.sh` takes the lock `job` in Redis, runs the command, renews the
-//! lease while it runs, and releases the lock when it has ended. Two promises stand above everything:
-//! the job never runs past the lease that Redis granted, and from inside the job nobody can tell that
-//! it is wrapped.
+//! `redlock-run --key job -- ./backup.sh` takes the lock `job` in Redis, runs the command, renews the lease while it
+//! runs, and releases the lock when it has ended. Two guarantees come first: the job never runs past the lease that Redis
+//! granted, and it behaves as it would without the wrapper.
 //!
-//! The modules in order, lower layers first; what is low knows nothing of what is high:
+//! The modules form layers, and none uses a higher layer:
 //!
 //! | layer | modules | |
 //! |---|---|---|
-//! | 0 | [`exit_status`], [`stderr`], [`escape`], [`duration`], [`clock`], [`threads`], `nss` | numbers, words, time, threads, names |
-//! | 1 | [`lease`] | the vocabulary of the lock, pure |
-//! | 2 | [`node`] | one Redis |
-//! | 3 | [`lock`], [`child`] | acquire, keep, release · the job and its end; they do not know each other |
-//! | 4 | [`cli`], [`config`], [`messages`] | words to values and back |
-//! | 5 | [`run`], [`verbs`] | what is done |
+//! | 0 | [`exit_status`], [`stderr`], [`escape`], [`duration`], [`clock`], [`threads`], `nss` | exit codes, output, time, threads, name lookup |
+//! | 1 | [`lease`] | the lock's data types, without I/O |
+//! | 2 | [`node`] | connections and requests to Redis |
+//! | 3 | [`lock`], [`child`] | holding the lock; running the job (neither uses the other) |
+//! | 4 | [`cli`], [`config`], [`messages`] | argument parsing, settings, message texts |
+//! | 5 | [`run`], [`verbs`] | the commands |
 
 pub mod clock;
 pub mod duration;
@@ -44,7 +43,7 @@ use exit_status::{Ending, ExitStatus, UserError};
 pub fn main() -> ! {
     clock::note_start();
     child::inherited::note();
-    // Nothing may unwind into C; what panicked has said so.
+    // A panic must not unwind into C. The panic hook has already printed its message.
     let ending = std::panic::catch_unwind(run_arguments).unwrap_or(ExitStatus::Bug.into());
     stderr::flush();
     match ending {

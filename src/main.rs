@@ -1,4 +1,4 @@
-//! The binary: everything is in the library. Without Rust's `main`: `child/inherited.rs` says why.
+//! The entry point, which only calls the library. `child/inherited.rs` explains why it bypasses Rust's `main`.
 #![no_main]
 
 #[unsafe(no_mangle)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// A command that ends because of a signal mostly does so within this time.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 
-/// How a process ended. (The same type of nix has no real-time signals.)
+/// How a process ended. (nix's `WaitStatus` cannot represent real-time signals.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobStatus {
     Exited(u8),
@@ -19,7 +19,7 @@ pub struct End {
     pub reason: EndReason,
     /// The leader's status; `None`: it never ran, or it cannot be killed.
     pub status: Option<JobStatus>,
-    /// This process was sent a signal that asks for the end, and passed it on.
+    /// The wrapper received a signal that asked the job to terminate.
     pub stop_requested: bool,
 }
 
@@ -28,9 +28,9 @@ pub struct End {
 pub enum EndReason {
     /// By itself, or because of a signal that was passed on to it.
     Itself,
-    /// execve(2) failed with this number.
+    /// execve(2) failed with this errno.
     ExecFailed(i32),
-    /// fork(2) failed with this number.
+    /// fork(2) failed with this errno.
     ForkFailed(i32),
     /// The lease ended before the job could start.
     NeverStarted,
@@ -40,14 +40,14 @@ pub enum EndReason {
     NoGuard,
     /// The guard was killed, and the job with it.
     GuardKilled,
-    /// It has not ended, although KILL was sent: the kernel does not let it die.
+    /// The job is still alive after KILL, for example in uninterruptible sleep.
     Unkillable,
     /// It has not ended, because it belongs to another user and we may not kill it.
     AnotherUser,
 }
 
 impl End {
-    /// So the job could not restore the modes of its terminal.
+    /// Whether the job was killed, and so may have been unable to restore the terminal modes.
     pub(super) fn was_killed(&self) -> bool {
         matches!(self.status, Some(JobStatus::Killed(_))) || self.reason == EndReason::Lease
     }
@@ -57,7 +57,7 @@ impl JobStatus {
     /// Why a job ended with this status. `at_adoption`: the reason that was known when the guard died.
     pub(super) fn reason(self, lease_ended_it: bool, at_adoption: Option<EndReason>) -> EndReason {
         match at_adoption {
-            // The guard's death sends KILL: with any other status the job had ended before.
+            // The kernel sends the leader KILL when the guard dies. Any other status means that it had already ended.
             Some(EndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => EndReason::Itself,
             Some(reason) => reason,
             None if lease_ended_it => EndReason::Lease,
@@ -65,13 +65,13 @@ impl JobStatus {
         }
     }
 
-    /// Whether a job probably ended because of `signal`, which it was sent so long `ago`.
+    /// Whether the job probably ended because of `signal`. `ago` is the time since the signal was sent.
     ///
     /// | signal | status | |
     /// |---|---|---|
-    /// | any | killed by it, or 128 and its number, as shells say it | yes |
+    /// | any | killed by it, or 128 + its number, as shells report it | yes |
     /// | HUP | 0 | no: a daemon reads its settings again on HUP, and has ended by itself |
-    /// | any | another | yes, within ten seconds |
+    /// | any | any other | yes, within ten seconds |
     pub(super) fn may_come_of(self, signal: i32, ago: Duration) -> bool {
         match self {
             Self::Killed(by) if by == signal => true,
@@ -89,7 +89,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_job_ends_of_the_guards_death_only_by_the_kill_that_comes_with_it() {
+    fn the_guards_death_is_the_reason_only_if_the_job_died_of_sigkill() {
         for (status, lease_ended_it, at_adoption, reason) in [
             (Exited(0), false, None, Itself),
             (Exited(0), true, None, Lease),

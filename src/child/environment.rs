@@ -1,17 +1,17 @@
-//! What the job finds in its environment.
+//! Builds the job's environment.
 
 use std::borrow::Cow;
 use std::ffi::{CStr, c_char};
 use std::io::Write;
 
-/// Never passed on from the caller: it would be another lock's number.
+/// Never inherited from the caller, where it would be the fencing token of another lock.
 const FENCING: &[u8] = b"REDLOCK_RUN_FENCING_TOKEN";
 
-/// A second number of the process that `LISTEN_PID` names, which cannot be known before the fork. systemd's library does
-/// without it.
+/// The pidfd inode number of the process in `LISTEN_PID`. The job's is unknown before the fork, so the variable is
+/// removed; libsystemd treats it as optional.
 const LISTEN_PIDFDID: &[u8] = b"LISTEN_PIDFDID";
 
-/// Digits of the largest pid, and the end of the string.
+/// The digits of the largest pid, plus a NUL.
 const ROOM_FOR_PID: usize = 11;
 
 /// Upper limit for the number of variables that a run adds.
@@ -19,15 +19,16 @@ const MOST_ADDITIONS: usize = 16;
 
 /// The job's environment. It is prepared before the fork and completed after it, when no memory may be allocated.
 pub(super) struct Environment {
-    /// An owned entry is `NAME=` and room for the job's pid. Each ends with a zero.
+    /// NUL-terminated entries. An owned one is `NAME=` followed by space for the job's pid.
     entries: Vec<Cow<'static, [u8]>>,
-    /// Room for the list that the kernel gets.
+    /// Preallocated `envp` for execve(2).
     pointers: Vec<*const c_char>,
 }
 
 impl Environment {
-    /// A service manager sends sockets (`LISTEN_PID`) to the process that it has started, `our_pid`, or expects signs of life
-    /// from it (`WATCHDOG_PID`). The job does that work, so these entries get the job's pid.
+    /// Copies the caller's environment. A variable `…PID` whose value is `our_pid` will get the job's pid instead: a
+    /// service manager uses these to name the process that takes its sockets (`LISTEN_PID`) or sends keep-alives
+    /// (`WATCHDOG_PID`).
     pub(super) fn new(mut caller: Vec<&'static CStr>, our_pid: Option<u32>) -> Self {
         let names_us = |entry: &CStr| {
             let number = || entry.to_str().ok()?.split_once('=')?.1.parse().ok();
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_callers_entries_are_kept_but_for_ours_and_its_pid() {
+    fn entries_are_inherited_except_our_variables_and_the_wrappers_pid() {
         let me = std::process::id();
         for (caller, job) in [
             (&[c"A=1", c"KEY=old", c"malformed", c"A=1"][..], vec!["A=1", "malformed", "A=1"]),

@@ -9,20 +9,21 @@ use nix::unistd::{Pid, getpgrp, getsid};
 
 pub(super) struct Forwarder {
     plan: Plan,
-    /// Signals that came before the job was in our group. The job gets them as soon as it is there.
+    /// Signals that arrived before the job had joined its process group. They are forwarded once it has.
     waiting: Vec<Arrived>,
-    /// The signals that may stop the job because a stop signal was passed on to its own group.
+    /// The signals that we expect to stop the job, after forwarding a stop signal to its own group.
     expected_stops: Vec<i32>,
 }
 
 impl Forwarder {
-    /// `early` came before there was a job.
+    /// `early` holds the signals that arrived before the job existed.
     pub(super) fn new(plan: Plan, early: Vec<Arrived>) -> Self {
         Self { plan, waiting: early, expected_stops: Vec::new() }
     }
 
-    /// Passes signals on, unless the job has them already. It has none of them if it was `not_in_group`. Without a
-    /// `leader` that may be signalled, those wait for one. Gives the signals that may have asked the job to end.
+    /// Forwards the signals that the job has not received directly, and returns those that may be requests to terminate.
+    /// `not_in_group` means that the job may not have joined its group yet, so it needs all of them; they are queued
+    /// until there is a `leader` to signal.
     pub(super) fn pass_on(
         &mut self,
         mut arrived: Vec<Arrived>,
@@ -42,7 +43,8 @@ impl Forwarder {
         requests.map(|(arrived, _)| arrived.signal).collect()
     }
 
-    /// `missed`: the job was not in our group when this signal came. True: the signal may have asked the job to end.
+    /// Forwards one signal if needed, and returns whether it may be a request to terminate. `missed` means that it
+    /// arrived before the job had joined its group.
     fn pass(&mut self, arrived: Arrived, missed: bool, leader: i32, terminal: Option<&Terminal>) -> bool {
         if arrived.is_ours() || !missed && self.is_from_job(arrived, leader) {
             return false;
@@ -62,18 +64,18 @@ impl Forwarder {
     pub(super) fn send(&mut self, signal: i32, leader: i32) {
         match self.plan.group {
             Group::Shared => {
-                // First of all: the leader may die of it before this process goes on.
+                // Record this before sending: the guard reads it as soon as the leader dies.
                 if asks_to_end(signal) {
                     self.plan.shared.set_only_leader_got(signal);
                 }
                 sys::send(leader, signal);
             }
-            // No shell could resume us: without a wrapper, the kernel would discard the signal.
+            // No shell could resume an orphaned group. Discard the signal, as the kernel would for an unwrapped command.
             Group::Own if is_stop(signal) && group_is_orphaned(getpgrp()) => {}
             Group::Own => {
                 if is_stop(signal) {
                     self.expected_stops = vec![signal];
-                    // A handler may stop the job by a signal of its own.
+                    // If the job catches the signal, its handler may raise SIGSTOP instead.
                     self.expected_stops.extend(process::catches(leader, signal).then_some(libc::SIGSTOP));
                 }
                 // A job that makes its group itself (setsid) may not have done so yet.
@@ -95,24 +97,24 @@ impl Forwarder {
                 && Process::read(sender).is_some_and(|process| process.group == leader)
     }
 
-    /// The job was stopped by `signal`: whether we stop, too. In a shared group we do, so that the shell gets its terminal
-    /// back. If the job has its own group, we stop only when the signal came through us: an administrator who stops the
-    /// job alone does not want to lose the lock, and while we stand still the lease is not renewed.
+    /// Whether the wrapper should stop too, now that `signal` has stopped the job. In a shared group it does, so that the
+    /// shell gets its terminal back. Otherwise it stops only if it forwarded the signal: a stopped wrapper does not renew
+    /// the lease, and an administrator who stops only the job does not want to lose the lock.
     pub(super) fn follows_stop(&mut self, signal: i32) -> bool {
         std::mem::take(&mut self.expected_stops).contains(&signal) || self.plan.group == Group::Shared
     }
 }
 
-/// In a shared group: whether the job needs this signal from us, because only we have got it.
+/// In a shared group: whether only the wrapper received this signal, so that it must be forwarded to the leader.
 fn is_for_the_leader_alone(arrived: Arrived, leader: i32, terminal: Option<&Terminal>) -> bool {
     match (arrived.signal, arrived.sender) {
-        // The kernel tells the leader of a session alone that its terminal is gone.
+        // On a hangup, the kernel sends SIGHUP only to the session leader.
         (libc::SIGHUP, None) => getsid(None) == Ok(Pid::this()),
         // All other signals of a terminal go to the whole group.
         (_, None) => false,
-        // A shell that loses its terminal passes that on to whole groups.
+        // After a hangup, the shell sends SIGHUP to whole groups, so the job already has it.
         (libc::SIGHUP, Some(_)) => !terminal.is_some_and(Terminal::is_hung_up),
-        // `fg` continues the whole group; `kill -CONT` of this process alone is for the job.
+        // `fg` resumes the whole group. If the job is still stopped, only the wrapper was sent CONT.
         (libc::SIGCONT, Some(_)) => Process::is_stopped(leader),
         _ => true,
     }

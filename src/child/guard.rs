@@ -14,10 +14,10 @@
 //! |---|---|---|
 //! | its own | can be resumed | in a group of its own |
 //! | its own | is orphaned (cron, `setsid`) | leaves the session |
-//! | the caller's | has the wrapper in it, whose parent decides | leaves the session, so that it decides nothing |
+//! | the caller's | is orphaned or not, depending on the wrapper's parent | leaves the session, so as not to affect that |
 //!
-//! It leaves the session after it has forked the job, which must stay in the session, and before the job is executed: a job
-//! that stopped itself with TSTP before that was never continued.
+//! The guard leaves the session after the fork, because the job must stay in it, and before the job's exec. If it left
+//! later, a job that sent itself TSTP right away would stop and never be resumed.
 
 use super::end::EndReason;
 use super::launch::{Group, Plan};
@@ -41,10 +41,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
-/// A free lock is acquired within this time, in milliseconds.
+/// Milliseconds that acquiring a free lock normally takes at most. After that, the guard assumes a long wait.
 const AT_ONCE: u8 = 20;
 
-/// The pause before the wrapper is continued once more.
+/// The interval at which SIGCONT to the wrapper is repeated.
 const CONTINUE_AGAIN: Duration = Duration::from_millis(20);
 
 /// Releases the lock with this token; gives up at the given moment.
@@ -68,7 +68,7 @@ impl Guard {
         match unsafe { fork()? } {
             ForkResult::Child => {
                 drop(ours);
-                // The frames below are the wrapper's: nothing may unwind into them.
+                // The callers' stack frames belong to the wrapper: a panic must not unwind into them.
                 let _ = catch_unwind(AssertUnwindSafe(|| run(plan, &theirs, release_lock)));
                 sys::exit_now(ExitStatus::Bug as i32)
             }
@@ -76,19 +76,19 @@ impl Guard {
         }
     }
 
-    /// Lets the guard reap the leader, if there was one, and end, also if the guard was stopped.
+    /// Tells the guard to reap the leader, if any, and exit. Sends SIGCONT in case the guard is stopped.
     pub(super) fn dismiss(&self) {
         self.channel.send(Order::End);
         sys::send(self.pid, libc::SIGCONT);
     }
 }
 
-/// All that the guard does.
+/// The guard's main function.
 ///
-/// Most runs are short, and guard, wrapper, job and Redis often share one processor. So what the job's start does not need
-/// is done after it, or not at all when the job has ended by then.
+/// Most runs are short, and guard, wrapper, job and Redis often share one CPU. So setup that can wait is done after the
+/// job has started, and skipped if the job has already ended.
 fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
-    // Also those that the wrapper does not block. A fault of our own (SIGSEGV) kills all the same.
+    // Block even the signals that the wrapper leaves unblocked. A real fault (SIGSEGV) still kills the guard.
     let _ = SigSet::all().thread_set_mask();
     let wrapper_pid = getppid();
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
@@ -105,9 +105,10 @@ fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
     let ours = [wrapper.as_fd().as_raw_fd(), children.as_raw_fd(), alarm.as_fd().as_raw_fd()];
     let shared = plan.shared;
     let leader = match start_job(plan, wrapper, ours) {
-        Ok(Some(leader)) => leader.unwrap_or_else(|errno| refused(errno)).as_raw(),
-        Ok(None) => sys::exit_now(0),
-        Err(_) => release_and_end(shared, ours, release_lock),
+        Ok(leader) => leader.as_raw(),
+        Err(NotStarted::ForkFailed(errno)) => refused(errno),
+        Err(NotStarted::Dismissed) => sys::exit_now(0),
+        Err(NotStarted::WrapperDied) => release_and_end(shared, ours, release_lock),
     };
     let mut shutdown = Shutdown::new(plan, leader, OtherChildren::default());
     let mut tell = |report| wrapper.send(report);
@@ -136,7 +137,7 @@ fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {
                     wrapper_lives = false;
-                    // A job that waits for the wrapper before its execve(2) must end instead.
+                    // If the job is still waiting for the wrapper before its exec, make it exit instead.
                     shared.forbid_start();
                     shared.let_go(Hold::Wrapper);
                     shutdown.abandon(&mut tell);
@@ -146,22 +147,27 @@ fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
     }
 }
 
-/// Starts the job when the wrapper has the lock. `None`: the run ends without a job. An error: the wrapper is dead.
+enum NotStarted {
+    /// The wrapper ends the run without a job, for example because the lock is busy.
+    Dismissed,
+    WrapperDied,
+    ForkFailed(Errno),
+}
+
+/// Waits until the wrapper has the lock, then starts the job.
 ///
-/// The job's process is forked while Redis answers, and then only has to execute the command. If the run has to wait for the
-/// lock, that process is killed, and another one is forked later.
-fn start_job(
-    plan: Plan,
-    wrapper: &ToWrapper,
-    ours: [i32; 3],
-) -> Result<Option<nix::Result<Pid>>, TryRecvError> {
+/// To save time, the job's process is forked while the first request to Redis is in flight. If the lock is not acquired
+/// within [`AT_ONCE`], the guard kills that process and forks another one later.
+fn start_job(plan: Plan, wrapper: &ToWrapper, ours: [i32; 3]) -> Result<Pid, NotStarted> {
     let must_leave = || plan.group == Group::Shared || group_is_orphaned(plan.wrapper_group);
     plan.shared.hold(Hold::Guard);
     let (forked, leaves_session) = (plan.launch(wrapper), must_leave());
     let _ = poll(&mut [PollFd::new(wrapper.as_fd(), PollFlags::POLLIN)], PollTimeout::from(AT_ONCE));
     let mut order = wrapper.receive();
     if order == Ok(Order::Start) {
-        return Ok(Some(forked.inspect(|leader| let_run(plan, *leader, leaves_session))));
+        let leader = forked.map_err(NotStarted::ForkFailed)?;
+        let_run(plan, leader, leaves_session);
+        return Ok(leader);
     }
     if let Ok(unused) = forked {
         sys::send(unused.as_raw(), libc::SIGKILL);
@@ -172,12 +178,16 @@ fn start_job(
         sys::close_inherited_but(ours);
         order = wrapper.wait_for();
     }
-    // `must_leave` again: the shell that could have resumed the job may have ended during the wait.
-    Ok((order? == Order::Start)
-        .then(|| plan.launch(wrapper).inspect(|leader| let_run(plan, *leader, must_leave()))))
+    if order.map_err(|_| NotStarted::WrapperDied)? != Order::Start {
+        return Err(NotStarted::Dismissed);
+    }
+    let leader = plan.launch(wrapper).map_err(NotStarted::ForkFailed)?;
+    // Check again: the shell that could have resumed the job may have ended during the wait.
+    let_run(plan, leader, must_leave());
+    Ok(leader)
 }
 
-/// Lets the job go on, after leaving the session if the table in this module's documentation says so.
+/// Releases the guard's hold on the job, after leaving the session if needed (see the module documentation).
 fn let_run(plan: Plan, leader: Pid, leaves_session: bool) {
     if leaves_session {
         // setsid() fails while a process group with our pid exists, and the job is still in it: move it first, then us.
@@ -188,10 +198,10 @@ fn let_run(plan: Plan, leader: Pid, leaves_session: bool) {
     plan.shared.let_go(Hold::Guard);
 }
 
-/// Continues a wrapper that has stopped with the job, when another process has continued the job alone. Gives the moment of
-/// the next call, since the wrapper may only be about to stop.
+/// Resumes the wrapper if it stopped along with the job and only the job was resumed. Returns when to call it again: the
+/// wrapper may not have stopped yet, and would then miss this SIGCONT.
 fn continue_wrapper(shared: SharedState, leader: i32, wrapper: Pid) -> BootTime {
-    // When the lease ends a suspended job, the run waits for the shell's `fg` all the same.
+    // If the job was resumed only to end it with its lease, the wrapper stays stopped until the shell's `fg`.
     if !shared.follows_stop() || shared.must_end() == MustEnd::Tree || Process::is_stopped(leader) {
         return BootTime::NEVER;
     }
@@ -206,7 +216,7 @@ fn continue_wrapper(shared: SharedState, leader: i32, wrapper: Pid) -> BootTime 
     BootTime::now() + CONTINUE_AGAIN
 }
 
-/// The wrapper was killed, and the whole job has ended: releases the lock.
+/// Releases the lock and exits. Called when the wrapper has died and the job has ended or never started.
 fn release_and_end(shared: SharedState, ours: [i32; 3], release_lock: ReleaseLock) -> ! {
     sys::close_all_but(ours);
     // Otherwise a connection would become our standard error.

@@ -1,15 +1,15 @@
-//! How the caller left signals and descriptors, so that the job gets them as it would without us.
+//! Records the signal and descriptor state inherited from the caller, so that it can be restored for the job.
 //!
-//! The program has no Rust `main`. Before that runs, Rust's runtime ignores SIGPIPE and opens `/dev/null` on closed
-//! descriptors, and then nothing shows what to undo for the job. (It also reads `/proc/self/maps` for a message about stack
-//! overflows, which takes a twentieth of a whole run.) [`note`] does the same two things, after it has noted how they were.
+//! The program has no Rust `main`, because Rust's runtime would first ignore SIGPIPE and open `/dev/null` on closed
+//! standard descriptors, losing the original state. [`note`] records the state and then makes the same two changes. (The
+//! runtime also reads `/proc/self/maps` for its stack overflow message, which takes a twentieth of a run.)
 
 use super::sys;
 use nix::sys::signal::SigSet;
 use std::sync::OnceLock;
 
-// Unwinding from the compiler's static library: std would load `libgcc_s.so` for it, 0.15 ms of each run. In a
-// build without link-time optimisation this comes too early to have an effect.
+// Link the unwinder statically: loading `libgcc_s.so` costs 0.15 ms per run. Without link-time optimisation this has no
+// effect, because the library comes too early in the link order.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[link(name = "gcc_eh")]
 unsafe extern "C" {}
@@ -18,9 +18,9 @@ unsafe extern "C" {}
 pub(super) const CHANGED_SIGNALS: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
 
 struct Seen {
-    /// Of [`CHANGED_SIGNALS`].
+    /// Which of [`CHANGED_SIGNALS`] were ignored.
     ignored_signals: Vec<i32>,
-    /// Of the descriptors 0 to 2.
+    /// Which of the descriptors 0 to 2 were closed.
     closed: Vec<i32>,
     mask: Option<SigSet>,
     pid: u32,
@@ -28,7 +28,7 @@ struct Seen {
 
 static SEEN: OnceLock<Seen> = OnceLock::new();
 
-/// To be called first of all. Without this call, as in a test, everything counts as having been at its default.
+/// Records the inherited state; call it at startup. Without this call, as in unit tests, defaults are assumed.
 pub fn note() {
     let seen = Seen {
         ignored_signals: CHANGED_SIGNALS.into_iter().filter(|signal| sys::is_ignored(*signal)).collect(),

@@ -18,11 +18,11 @@ pub(super) enum Group {
     /// The wrapper's, when the session has a terminal: then ^C, ^Z and password prompts work without our help, also in
     /// `pg_dump | redlock-run … psql -W` and in a job that is brought to the foreground with `fg`.
     Shared,
-    /// One of its own, so that a signal can be passed on to all of it.
+    /// A new group, so that a signal can be forwarded to all of the job's processes at once.
     Own,
 }
 
-/// How a job is treated.
+/// When and how a job is terminated.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// Between TERM and KILL when the lease runs out or is lost.
@@ -48,14 +48,14 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// The group in which the job's first process starts. If setsid(1) led a group, it would fork and end at once. So it
-    /// starts in the wrapper's group, and makes its own with its session.
+    /// The process group in which the leader starts. The command setsid(1) is a special case: as a group leader it would
+    /// fork and exit at once. So it starts in the wrapper's group, and creates its own group along with its session.
     pub(super) fn first_group(&self, leader: Pid) -> Pid {
         let makes_its_own = self.argv[0].as_bytes().rsplit(|byte| *byte == b'/').next() == Some(b"setsid");
         if self.group == Group::Own && !makes_its_own { leader } else { self.wrapper_group }
     }
 
-    /// Forks the job, which is executed when no process [holds](SharedState::hold) it any more.
+    /// Forks the job's process. It execs the command once every [`Hold`] is released.
     pub(super) fn launch(self, wrapper: &ToWrapper) -> nix::Result<Pid> {
         let parent = getpid();
         // Made before the fork: the child must not allocate. If another thread held the allocator's lock at the fork, the
@@ -63,7 +63,7 @@ impl Plan {
         let image = Image::new(self.argv, Environment::new(sys::raw_environment(), inherited::pid()));
         // Never freed: after the fork, the kernel would copy each page that the allocator writes to.
         let mut image = std::mem::ManuallyDrop::new(image);
-        // SAFETY: the child makes system calls alone, until it executes something or ends.
+        // SAFETY: the child neither allocates nor takes a lock before it execs or exits.
         match unsafe { fork()? } {
             ForkResult::Parent { child } => Ok(child),
             ForkResult::Child => {
@@ -76,8 +76,8 @@ impl Plan {
 
 /// In the child: everything between fork and exec. Returns when the job must not start, or cannot.
 ///
-/// The order makes it safe. First the kernel is asked to kill this process when its parent dies, then comes the check that
-/// the parent is still alive, then whether the lease still allows a start, and only then are signals let in.
+/// The order matters: ask the kernel to kill this process when its parent dies, check that the parent is still alive,
+/// check that the lease still allows a start, and only then unblock signals.
 fn become_job(shared: SharedState, image: &mut Image, parent: Pid, group: Pid, wrapper: &ToWrapper) {
     let _ = set_pdeathsig(Signal::SIGKILL);
     if getppid() != parent {

@@ -15,7 +15,7 @@ use std::sync::mpsc::TryRecvError;
 /// From the wrapper to the guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
-    /// There is a lock: start the job.
+    /// The lock was acquired: start the job.
     Start,
     /// The shared state has changed: read it again.
     Reread,
@@ -36,11 +36,11 @@ pub(super) enum Report {
     Ended(JobStatus),
     /// The job was sent TERM because its lease ends or is lost.
     Termed,
-    /// The job was sent KILL for that reason.
+    /// The job was sent KILL because its lease ends or is lost.
     Killed,
-    /// What the leader had left in its group was sent KILL after `--kill-after`.
+    /// The processes left in the leader's group were sent KILL after `--kill-after`.
     LeftoversKilled,
-    /// So much of the job has ended.
+    /// All processes in this scope have ended.
     AllEnded(MustEnd),
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Channel<S, R>(OwnedFd, PhantomData<fn(S) -> R>);
 /// The wrapper's end.
 pub(super) type ToParent = Channel<Order, Report>;
 
-/// The end of the job's parent, and of the job until it is executed.
+/// The end used by the guard, and by the job until its exec.
 pub(super) type ToWrapper = Channel<Report, Order>;
 
 pub(super) fn channel() -> nix::Result<(ToParent, ToWrapper)> {
@@ -78,11 +78,12 @@ impl<S: Copy, R: Copy> Channel<S, R> {
     fn read(&self, flags: i32) -> Result<R, TryRecvError> {
         let mut message = MaybeUninit::<R>::uninit();
         loop {
-            // SAFETY: `message` has room for so many bytes.
+            // SAFETY: `message` has room for `size_of::<R>()` bytes.
             let length =
                 unsafe { libc::recv(self.0.as_raw_fd(), message.as_mut_ptr().cast(), size_of::<R>(), flags) };
             match (length, Errno::last()) {
-                // ECONNRESET comes once, when the other side has died without reading all. Its messages follow.
+                // ECONNRESET is returned once if the peer died with unread messages. Those that it sent can still be
+                // read.
                 (-1, Errno::EINTR | Errno::ECONNRESET) => {}
                 (-1, Errno::EAGAIN) => return Err(TryRecvError::Empty),
                 (length, _) if length.cast_unsigned() == size_of::<R>() => {
@@ -106,7 +107,7 @@ mod tests {
     use super::{EndReason, JobStatus, MustEnd, Order, Report, TryRecvError, channel};
 
     #[test]
-    fn messages_arrive_as_they_were_sent_also_from_the_dead() {
+    fn messages_arrive_in_order_even_after_the_sender_dies() {
         let (ours, theirs) = channel().unwrap();
         let reports = [
             Report::Started(7),
@@ -126,7 +127,7 @@ mod tests {
         for report in reports {
             assert_eq!(ours.receive(), Ok(report));
         }
-        // Not at once: what another test starts at this moment has the other end until it is executed.
+        // Block here: a process that another test has just forked keeps the other end open until its exec.
         assert_eq!(ours.wait_for(), Err(TryRecvError::Disconnected));
     }
 }

@@ -1,20 +1,20 @@
-//! The job: how it is started, gets its signals, and ends. Knows nothing of Redis.
+//! Starts the job, forwards signals to it, and ends it. This module does not use Redis.
 //!
 //! ```text
 //! redlock-run   main thread: one poll loop over file descriptors; passes signals on, waits for the end
 //!  └ guard      forked first, while there is one thread: parent and subreaper of everything below
-//!     └ job     forked by the guard, and executed when there is a lock
+//!     └ job     forked by the guard, execs the command once the lock is acquired
 //! ```
 //!
-//! A wrapper that is killed or stopped cannot end the job. So the job's parent is a small process of its own, the *guard*.
-//! It is a *subreaper*: descendants whose parents died become its children, also those that have moved to another session.
-//! The job's first process, the *leader*, stays a zombie until the guard reaps it. Until then no other process can get its
-//! pid or its group, and a KILL cannot hit the wrong one.
+//! The *wrapper* (the main process) cannot end the job if it is killed or stopped itself. So the job's parent is a
+//! separate small process, the *guard*. It is a *subreaper*: orphaned descendants become its children, even from another
+//! session. The job's first process, the *leader*, stays a zombie until the guard reaps it. Until then its pid and group
+//! id cannot be reused, so a KILL cannot hit an unrelated process.
 //!
-//! Wrapper and guard communicate in two ways. Messages (`message`) tell what happened: they arrive in order, also when
-//! their sender is dead. Shared memory (`shared_state`) holds what a process must know as it is now: how long the lease
-//! lasts, and how much of the job has to end. A process that was stopped for a while would kill a healthy job if it went by
-//! an old message.
+//! Wrapper and guard communicate in two ways. Messages (`message`) report events: they arrive in order, even if the
+//! sender has died. Shared memory (`shared_state`) holds values that must be current: when the lease ends, and which
+//! processes have to end. If these were messages, a process that was stopped for a while could act on an old one and kill
+//! a healthy job.
 //!
 //! | what fails | who ends the job |
 //! |---|---|
@@ -23,8 +23,9 @@
 //! | the guard hangs at the deadline | the wrapper kills all that is below the guard, then the guard |
 //! | there is no guard (`--no-guard`) | the wrapper |
 //!
-//! Signals go only to processes whose pid cannot have been reused. The leader, its group (if it was made for the job) and
-//! direct children have not been reaped by their parent. When the lease is over, a pidfd holds each other descendant.
+//! Signals go only to processes whose pid cannot have been reused. The leader, a group created for the job, and direct
+//! children are safe as long as they are not reaped. Other descendants, which are signalled when the lease ends, are
+//! addressed by pidfd.
 //!
 //! # Files
 //!
@@ -34,7 +35,9 @@
 //! |---|---|
 //! | `start` | makes everything ready for a job, then starts it |
 //! | `supervise` | the wrapper's loop while there is a job |
-//! | `parent`, `forward` | what that loop does with the job's parent, which may be late · with signals |
+//! | `progress` | tracks the job's phase, and decides when and why it is over |
+//! | `parent` | the wrapper's view of the job's parent; takes over from a late guard |
+//! | `forward` | forwards signals to the job |
 //! | `guard` | the second process |
 //! | `shutdown` | decides which processes of the job must end now, and signals them |
 //! | `terminal` | whether the job uses the terminal, and its modes before and after |
@@ -42,7 +45,7 @@
 //! | `message`, `shared_state` | what wrapper and guard tell each other · memory that they share |
 //! | `tree`, `process` | the job's processes · single processes, as `/proc` shows them |
 //! | `signals` | signals that the wrapper gets |
-//! | `inherited` | how the caller left signals and descriptors |
+//! | `inherited` | signal and descriptor state inherited from the caller |
 //! | `sys` | system calls |
 //! | `environment`, `end` | what the job finds in its environment · how a job ended |
 
@@ -55,6 +58,7 @@ mod launch;
 mod message;
 mod parent;
 mod process;
+mod progress;
 mod shared_state;
 mod shutdown;
 mod signals;

@@ -1,5 +1,5 @@
-//! The job's parent, as the wrapper sees it: the guard, which may be late, or the wrapper itself (`--no-guard`, or when the
-//! guard died).
+//! The wrapper's view of the job's parent. That is the guard, or the wrapper itself with `--no-guard` or after the guard
+//! has died.
 
 use super::guard::Guard;
 use super::message::{Order, ToParent};
@@ -11,14 +11,14 @@ use crate::clock::BootTime;
 use nix::unistd::getpid;
 use std::time::Duration;
 
-/// A guard that is late by this much is killed, also when some process of the job does not die.
+/// A guard that is this late is killed, even if some of the job's processes are still alive.
 const HANGS: Duration = Duration::from_secs(1);
 
 pub(super) enum Parent {
     Guard(Guard),
     Wrapper {
         shutdown: Box<Shutdown>,
-        /// On it the job reports that it has started, or cannot be executed. `None` after that.
+        /// The channel on which the job reports its start or a failed exec. `None` once the job has closed it.
         job: Option<ToParent>,
     },
 }
@@ -39,8 +39,8 @@ impl Parent {
         }
     }
 
-    /// Whether `leader` may be signalled, since no other process can have its pid. The guard reaps it only when it is
-    /// dismissed. Without a guard it must be a child of this process.
+    /// Whether `leader` is safe to signal, because its pid cannot have been reused. The guard does not reap it until
+    /// dismissed. Without a guard, it must still be our child.
     pub(super) fn may_signal(&self, leader: i32) -> bool {
         let is_ours = || Process::read(leader).is_some_and(|process| process.parent == getpid().as_raw());
         leader > 1 && (matches!(self, Self::Guard(_)) || is_ours())
@@ -64,9 +64,9 @@ impl Parent {
         }
     }
 
-    /// Does the work of a guard that is late, and kills the guard when nothing but the leader is left below it, or when
-    /// `guard_hangs`. Not before: only while the guard lives can the job's processes be told from orphans of others, which
-    /// may come to this process, too.
+    /// Kills the job's processes because the guard is late. Kills the guard too, but only once just the leader is left,
+    /// or if `guard_hangs`: the guard's death reparents its children to us, where they could be confused with unrelated
+    /// orphans.
     pub(super) fn replace_guard(&self, leader: i32, guard_hangs: bool) {
         let Self::Guard(guard) = self else { return };
         let tree = self.tree(leader);
@@ -77,19 +77,19 @@ impl Parent {
     }
 }
 
-/// How the wrapper knows that the guard is late.
+/// Tracks how late the guard is in killing the job.
 #[derive(Default)]
 pub(super) struct Backstop {
-    /// When we saw that the deadline has passed and something of the job was still there.
+    /// When we first saw the job alive past its deadline.
     overdue_since: Option<BootTime>,
 }
 
-/// What the wrapper has to do at a moment.
+/// What the wrapper has to do about the deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
-    /// Nothing: the deadline is to come.
+    /// The deadline has not been reached.
     Nothing,
-    /// The deadline has just passed: kill the processes that are known.
+    /// The deadline has just passed: kill the leader and the processes found earlier.
     KillKnown,
     /// Leave the rest to the guard.
     Wait,
@@ -98,7 +98,7 @@ pub(super) enum Due {
 }
 
 impl Backstop {
-    /// The guard has `half_margin` to do the killing alone.
+    /// Decides the next action. The guard gets `half_margin` to finish killing the job before the wrapper takes over.
     pub(super) fn due(&mut self, now: BootTime, deadline: BootTime, half_margin: Duration) -> Due {
         if now < deadline {
             self.overdue_since = None;
@@ -109,7 +109,7 @@ impl Backstop {
                 self.overdue_since = Some(now);
                 Due::KillKnown
             }
-            // Counted from when we saw it: both of us may just have been woken.
+            // Count from when we noticed, not from the deadline: wrapper and guard may both have just been resumed.
             Some(since) if now < since + half_margin => Due::Wait,
             Some(since) => Due::KillTree { guard_hangs: now >= since + HANGS },
         }
@@ -130,7 +130,7 @@ mod tests {
             (900, 1000, Due::Nothing),
             // The lease was extended.
             (1000, 2000, Due::Nothing),
-            // The wrapper has stood still.
+            // The wrapper was stopped for a while.
             (5000, 2000, Due::KillKnown),
             (5099, 2000, Due::Wait),
             (5100, 2000, Due::KillTree { guard_hangs: false }),

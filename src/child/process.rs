@@ -8,12 +8,11 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-/// The pause between two readings of the environment of a process that is in the middle of an execve(2), and how often it is
-/// read.
+/// Retry interval and maximum attempts for reading the environment of a process that is inside execve(2).
 const EXECUTING: (Duration, u32) = (Duration::from_micros(100), 20);
 
-/// How often an environment must be read as empty, or without its end, before that is believed: the program may end during a
-/// reading.
+/// How many empty or truncated reads of an environment it takes to accept the result. An exec can cut a single read
+/// short.
 const INCOMPLETE: u32 = 8;
 
 #[derive(Clone, Copy, Debug)]
@@ -21,10 +20,10 @@ pub(super) struct Process {
     pub(super) pid: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
-    /// No thread of it runs any more, and its children have got another parent.
+    /// All its threads have exited, and its children have been reparented.
     pub(super) dead: bool,
     pub(super) stopped: bool,
-    /// In the middle of an execve(2), where its environment is not to be seen for some 100 µs.
+    /// It is inside execve(2), where its environment is unreadable for about 100 µs.
     executing: bool,
     /// It has the name of a run's guard.
     pub(super) is_guard: bool,
@@ -33,7 +32,7 @@ pub(super) struct Process {
 impl Process {
     /// `None` when there is no such process.
     pub(super) fn read(pid: i32) -> Option<Self> {
-        // One read(2) gives all of it: three system calls a process, where fs::read has five.
+        // One read(2) returns the whole file: three system calls per process, where fs::read needs five.
         let mut stat = [0; 1024];
         let length = File::open(format!("/proc/{pid}/stat")).ok()?.read(&mut stat).ok()?;
         parse(pid, &stat[..length])
@@ -46,7 +45,7 @@ impl Process {
 
 /// Whether this process has a thread besides the first.
 pub(super) fn has_threads() -> bool {
-    // One link for each thread, and those that every directory has.
+    // The directory has two links, plus one per thread.
     fs::metadata("/proc/self/task").is_ok_and(|tasks| tasks.nlink() > 3)
 }
 
@@ -57,7 +56,7 @@ pub(super) fn all() -> Vec<Process> {
 /// The name of each run's guard.
 pub(super) const GUARD: &std::ffi::CStr = c"redlock-guard";
 
-/// All processes; `None` when that would take until `limit`. On a busy machine, 5 ms of work were seen to take 190 ms.
+/// Lists all processes, or gives up at `limit` and returns `None`. On a busy machine, a 5 ms scan has taken 190 ms.
 pub(super) fn all_before(limit: BootTime) -> Option<Vec<Process>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").ok()?.flatten() {
@@ -83,7 +82,7 @@ pub fn was_started_by(pid: u32, word: &[u8]) -> bool {
     false
 }
 
-/// The fields behind the name, which may itself contain spaces and parentheses.
+/// Parses `/proc/PID/stat`. The process name in it may contain spaces and parentheses.
 fn parse(pid: i32, stat: &[u8]) -> Option<Process> {
     let end = stat.iter().rposition(|byte| *byte == b')')?;
     let text = std::str::from_utf8(&stat[end + 1..]).ok()?;
@@ -152,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn names_with_parentheses_and_spaces_do_not_confuse() {
+    fn names_with_parentheses_and_spaces_are_parsed() {
         let process = parse(7, b"7 (a) b) (c) T 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 1 0").unwrap();
         assert_eq!((process.parent, process.group), (5, 6));
         assert!(process.stopped && !process.dead && !process.is_guard);
@@ -160,7 +159,7 @@ mod tests {
 
     /// A process that does nothing but execute itself again.
     #[test]
-    fn an_environment_is_seen_also_while_the_process_executes_another_program() {
+    fn an_environment_is_found_even_during_exec() {
         let again = "[ $1 = 0 ] && { read -r _; exit; }; exec sh -c \"$0\" \"$0\" $(($1 - 1))";
         let mut command = Command::new("sh");
         command.args(["-c", again, again, "300"]).env("MARK", "ours").stdin(Stdio::piped());
@@ -172,7 +171,8 @@ mod tests {
             looks += 1;
             misses += u32::from(!has_environment(pid, b"MARK=ours"));
         }
-        // One that is kept from running in the middle may be missed; a single reading misses one in five.
+        // Allow a few misses, as the process may be descheduled inside execve(2). Without retries, one read in five
+        // misses.
         assert!(misses <= looks / 50, "{misses} of {looks} looks");
         drop(child.stdin.take());
         assert!(child.wait().unwrap().code().is_some());

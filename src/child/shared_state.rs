@@ -1,8 +1,8 @@
 //! Memory that wrapper and guard share. A process that was stopped for an hour finds the present state here; a message would
 //! be an hour old.
 //!
-//! The lease's moments only get later, `stop_by` only earlier, and `must_end` only grows. So a reader need not see the fields
-//! change in the order in which they were written.
+//! Each limit moves in one direction: `term_at` and `kill_at` get later, `stop_by` gets earlier, and `must_end` grows. So
+//! a reader need not see the fields change in the order in which they were written.
 
 use crate::clock::BootTime;
 use crate::lease::Lease;
@@ -18,7 +18,7 @@ struct Fields {
     term_at: AtomicU64,
     /// Stored inverted, so that the zero at the beginning means "never".
     stop_by: AtomicU64,
-    /// The first process that clears this decides whether there is a job.
+    /// The job clears this to exec; the wrapper or guard clears it to cancel the start. The first one wins.
     may_start: AtomicBool,
     held_by: AtomicU32,
     follows_stop: AtomicBool,
@@ -33,7 +33,7 @@ struct Fields {
 pub(super) enum Hold {
     /// The guard, which waits for the lock, and may have to leave the session first.
     Guard = 1,
-    /// The wrapper, which has to give the job the signals that came before it was in its group.
+    /// The wrapper, which first forwards the signals that arrived before the job joined the shared group.
     Wrapper = 2,
 }
 
@@ -59,7 +59,7 @@ impl MustEnd {
 #[derive(Clone, Copy)]
 pub struct SharedState {
     fields: &'static Fields,
-    /// Additions to the job's environment, each with a zero at its end; then only zeroes.
+    /// Additions to the job's environment: NUL-terminated entries, padded with zeroes.
     additions: &'static [AtomicU8],
 }
 
@@ -68,8 +68,8 @@ impl SharedState {
     pub fn new(room: usize) -> std::io::Result<Self> {
         let size = NonZeroUsize::new(size_of::<Fields>() + room).ok_or(Errno::EINVAL)?;
         let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
-        // SAFETY: a new mapping of zeroes, which is never unmapped. It begins with a page, so `Fields` are aligned there, and
-        // it has room for both.
+        // SAFETY: the mapping is new, zeroed and never unmapped. It is page-aligned, and large enough for `Fields` and
+        // the additions.
         unsafe {
             let start = mmap_anonymous(None, size, access, MapFlags::MAP_SHARED | MapFlags::MAP_POPULATE)?;
             let fields = start.cast::<Fields>();
@@ -78,7 +78,7 @@ impl SharedState {
         }
     }
 
-    /// Writes what the job's environment has besides the caller's. To be called before the job may start.
+    /// Stores the entries to add to the job's environment. Call it before [`Self::allow_start`].
     pub(super) fn write_additions(self, additions: &[CString]) {
         let bytes: Vec<u8> = additions.iter().flat_map(|entry| entry.to_bytes_with_nul()).copied().collect();
         assert!(bytes.len() <= self.additions.len(), "no room for the additions to the environment");
@@ -87,7 +87,7 @@ impl SharedState {
         }
     }
 
-    /// In the job, after [`Self::claim_start`]. Does not allocate.
+    /// The stored entries. The job reads them after [`Self::claim_start`]. Does not allocate.
     pub(super) fn additions(self) -> impl Iterator<Item = &'static CStr> {
         // SAFETY: the additions are written once, before the job may start, and the memory is never unmapped.
         let bytes =
@@ -125,7 +125,7 @@ impl SharedState {
         BootTime::from_nanos(self.fields.kill_at.load(SeqCst))
     }
 
-    /// The same, or earlier because the job has to end before.
+    /// When the job gets KILL: the earlier of [`Self::kill_at`] and the time given to [`Self::stop_by`].
     pub(super) fn deadline(self) -> BootTime {
         self.kill_at().min(BootTime::from_nanos(!self.fields.stop_by.load(SeqCst)))
     }
@@ -140,7 +140,7 @@ impl SharedState {
         self.fields.may_start.store(true, SeqCst);
     }
 
-    /// The job will not be executed before [`Self::let_go`]. To be called before it is told to start.
+    /// Keeps the job from exec until [`Self::let_go`]. Call it before the job can reach [`Self::wait_while_held`].
     pub(super) fn hold(self, by: Hold) {
         self.fields.held_by.fetch_or(by as u32, SeqCst);
     }
@@ -164,12 +164,12 @@ impl SharedState {
         }
     }
 
-    /// In the job, before its execve(2). False: the job must not start, since the lease ends or another process forbade it.
+    /// Called by the job just before exec. Returns false if the lease is running out or the start was cancelled.
     pub(super) fn claim_start(self) -> bool {
         BootTime::now() < self.term_at() && self.fields.may_start.swap(false, SeqCst)
     }
 
-    /// From now on the job cannot start. False: it has started.
+    /// Cancels the job's start. Returns false if it has already started or been cancelled.
     pub(super) fn forbid_start(self) -> bool {
         self.fields.may_start.swap(false, SeqCst)
     }
@@ -183,7 +183,7 @@ impl SharedState {
         self.fields.follows_stop.load(SeqCst)
     }
 
-    /// This signal asks the job to end, and goes to the leader alone.
+    /// Records that a termination signal was forwarded to the leader only, not to its group.
     pub(super) fn set_only_leader_got(self, signal: i32) {
         self.fields.only_leader_got.store(signal.unsigned_abs(), SeqCst);
     }

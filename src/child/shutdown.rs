@@ -11,7 +11,7 @@
 //! | dies of HUP, INT, QUIT or TERM | its group | the same, if only the leader has got it |
 //! | dies of any other signal: killed, crashed | its group | TERM, unless the group had to end before |
 //!
-//! A group has `--kill-after` for that; then it gets KILL. A daemon in a session of its own lives on.
+//! The group gets KILL if it has not ended within `--kill-after`. A daemon in its own session keeps running.
 
 use super::end::JobStatus;
 use super::launch::{Group, Plan};
@@ -25,10 +25,10 @@ use crate::clock::BootTime;
 use nix::unistd::getpid;
 use std::time::Duration;
 
-/// The pause between two rounds of KILL, for processes that were forked meanwhile: at first, and at most.
+/// Initial and maximum pause between rounds of KILL. Each round catches processes forked since the last one.
 const KILL_PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(20));
 
-/// The pause between two looks at a group that may still clean up: at first, and at most.
+/// Initial and maximum polling interval while the group is cleaning up.
 const LOOK_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));
 
 /// How long the guards of runs inside the job may take to release their own locks, when the job is killed before its lease
@@ -71,11 +71,11 @@ impl Shutdown {
         }
     }
 
-    /// The wrapper is dead: nothing extends the lease, and the guard will release the lock. A job that still runs has to
-    /// end.
+    /// Called when the wrapper has died. Ends the job if it is still running, since the lease is no longer renewed and
+    /// the guard will release the lock.
     pub(super) fn abandon(&mut self, tell: &mut dyn FnMut(Report)) {
         self.reap(tell);
-        // A leader that a signal ended together with the wrapper (`kill -9 %1`) did not end by itself.
+        // If the leader was killed along with the wrapper (`kill -9 %1`), the rest of the job must end too.
         let by_itself = matches!(self.leader_ended, Some((_, JobStatus::Exited(_))));
         if !by_itself || self.plan.shared.must_end() != MustEnd::Leader {
             self.plan.shared.stop_by(BootTime::now() + self.plan.policy.grace);
@@ -83,14 +83,14 @@ impl Shutdown {
         self.abandoned = true;
     }
 
-    /// The guard is dead, and with it the job's leader: all that is left of the tree has to go now.
+    /// Called when the guard has died, which kills the leader. Makes the next step kill the rest of the job.
     pub(super) fn end_now(&mut self) {
         self.plan.shared.stop_by(BootTime::now());
         self.termed = true;
         self.abandoned = true;
     }
 
-    /// Whether all processes have ended that must. Looks only at the leader; [`Self::step`] looks for others.
+    /// Whether all processes that must end have ended. Checks only the leader; [`Self::step`] checks the others.
     pub(super) fn is_over(&mut self, tell: &mut dyn FnMut(Report)) -> bool {
         self.reap(tell);
         if self.leader_ended.is_some() && self.plan.shared.must_end() == MustEnd::Leader {
@@ -110,7 +110,7 @@ impl Shutdown {
         }
     }
 
-    /// Does what is due. Gives the moment of the next step.
+    /// Reaps processes and sends any signals that are due. Returns when to call it again.
     pub(super) fn step(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
         if self.is_over(tell) {
             return BootTime::NEVER;
@@ -120,7 +120,7 @@ impl Shutdown {
         if self.all_ended() { BootTime::NEVER } else { next.min(again) }
     }
 
-    /// Sends the TERM and the KILL of a lease that ends.
+    /// Sends TERM and later KILL when the lease runs out or is lost. Returns when to call it again.
     fn enforce_lease(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
         if !self.plan.policy.stops_on_loss && !self.abandoned {
             return BootTime::NEVER;
@@ -131,9 +131,9 @@ impl Shutdown {
         if !self.termed && (now >= term_at || now >= deadline || lost) {
             self.termed = true;
             tell(Report::Termed);
-            // A job that was told to end must end, also when an extension that was on its way is granted now.
+            // Once the job has been sent TERM it must end, even if a renewal in flight succeeds.
             self.plan.shared.stop_by(deadline);
-            // Finding all processes takes time, which there is not when the KILL is due.
+            // Skip the slow scan for processes if KILL is already due.
             self.terminate(now < deadline);
         }
         if now >= deadline {
@@ -158,8 +158,8 @@ impl Shutdown {
         }
     }
 
-    /// Sends KILL to the whole tree: at once to the group and to all that were found before, so that they cannot fork more
-    /// processes; then to all that are found now.
+    /// Sends KILL to the whole tree. The group and the snapshot come first, so that they cannot fork during the scan for
+    /// the remaining processes.
     fn kill_tree(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
         self.plan.shared.require_end(MustEnd::Tree);
@@ -187,14 +187,14 @@ impl Shutdown {
         ProcessTree::find(getpid().as_raw(), self.leader, &self.others)
     }
 
-    /// When the leader has ended: finds out whether all others have that must, and kills the rest of the group after
-    /// `--kill-after`.
+    /// After the leader has ended, checks on the other processes that must end, and kills the rest of the group after
+    /// `--kill-after`. Returns when to call it again.
     fn clear_up(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
         let Some((ended_at, _)) = self.leader_ended else { return BootTime::NEVER };
         let (now, must_end) = (BootTime::now(), self.plan.shared.must_end());
         let (left, kill_at) = if must_end == MustEnd::Tree {
             if now >= self.plan.shared.deadline() {
-                // `kill_tree` looks for itself.
+                // Past the deadline, `kill_tree` does this check.
                 return BootTime::NEVER;
             }
             (self.tree().may_have_more_than(self.leader).then(Vec::new), BootTime::NEVER)
@@ -217,7 +217,7 @@ impl Shutdown {
         (now + self.look_pause).min(kill_at)
     }
 
-    /// Reports what the leader did, without reaping it, and reaps orphans that ended.
+    /// Reports whether the leader has stopped or ended, without reaping it. Reaps dead orphans.
     fn reap(&mut self, tell: &mut dyn FnMut(Report)) {
         if self.leader_ended.is_some() {
             return;
@@ -239,8 +239,8 @@ impl Shutdown {
         tell(Report::Ended(status));
     }
 
-    /// The processes in the leader's group, besides the leader. Those that are just exiting count, and so do zombies that are
-    /// reaped here: children of theirs may have become ours since the reading.
+    /// The other processes in the leader's group. Includes exiting processes and the zombies that this call reaps,
+    /// because their children may have been reparented to us since the scan.
     fn left_in_group(&self) -> Vec<Process> {
         let (me, mut left) = (getpid().as_raw(), process::all());
         left.retain(|process| {
@@ -276,7 +276,7 @@ impl Shutdown {
 }
 
 impl Drop for Shutdown {
-    /// Only now may other processes get the leader's pid and group.
+    /// Reaps the leader, which allows its pid and group id to be reused.
     fn drop(&mut self) {
         sys::reap_zombie(self.leader);
     }
@@ -286,7 +286,7 @@ impl Drop for Shutdown {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rest {
     MayLive,
-    /// It has got a signal already.
+    /// The group must end, and has already been signalled.
     MustEnd,
     /// It must end, too, and gets this signal.
     Gets(i32),

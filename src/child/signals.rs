@@ -1,9 +1,9 @@
-//! Signals that this process gets, each with its sender, through a descriptor that poll(2) watches.
+//! Receives signals, with their senders, through a descriptor that can be polled.
 //!
-//! Every signal is blocked in every thread during the whole run, and read with signalfd(2). So there are no handlers: no
-//! signal is lost before one is installed or between fork and exec, and the job needs only the caller's mask back.
-//! (signal-hook's `WithOrigin` does the same with handlers and a pipe. It took 0.3 ms to register all signals, a tenth of a
-//! whole run; and a signal between the end of its pipe and the end of the process hung the program in a loop of SIGPIPE.)
+//! All threads block signals for the whole run, and the main thread reads them with signalfd(2). Without handlers, no
+//! signal is lost during handler setup or between fork and exec, and the job only needs the caller's mask restored.
+//! (signal-hook's `WithOrigin` uses handlers and a pipe instead. Registering all signals with it took 0.3 ms, a tenth of
+//! a run, and a signal that arrived after its pipe was closed caused an endless SIGPIPE loop.)
 
 use super::inherited::was_ignored;
 use super::sys;
@@ -39,7 +39,7 @@ impl Signals {
     }
 
     fn take(&mut self) -> Option<Arrived> {
-        // The kernel also queues an ignored signal while it is blocked. SIGCHLD is needed whatever the caller did with it.
+        // The kernel queues a blocked signal even if it is ignored, so drop those here. SIGCHLD is always needed.
         let is_wanted = |signal| signal == libc::SIGCHLD || !was_ignored(signal);
         let mut queued = std::iter::from_fn(|| self.0.read_signal().ok().flatten());
         let info = queued.find(|info| is_wanted(info.ssi_signo.cast_signed()))?;
@@ -51,7 +51,8 @@ impl Signals {
         std::iter::from_fn(|| self.take()).collect()
     }
 
-    /// For a process that waits and has no job yet: stops on stop signals, and returns a signal that it should die of.
+    /// Handles signals while no job is running: suspends the process on a stop signal, and returns the first fatal
+    /// signal.
     pub fn deadly(&mut self) -> Option<i32> {
         while let Some(arrived) = self.take() {
             match arrived.signal {
@@ -67,7 +68,7 @@ impl Signals {
 }
 
 impl Arrived {
-    /// Sent by this process: SIGPIPE from a write of ours.
+    /// Whether this process raised the signal itself, as with SIGPIPE from a failed write.
     pub(super) fn is_ours(self) -> bool {
         self.sender == Some(std::process::id().cast_signed())
     }
@@ -78,12 +79,12 @@ pub(super) const fn is_stop(signal: i32) -> bool {
     matches!(signal, libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU)
 }
 
-/// Whether `signal` asks a job to end: then all of its group has to.
+/// Whether `signal` is a request to terminate. If it ends the leader, the whole group has to end.
 pub(super) const fn asks_to_end(signal: i32) -> bool {
     matches!(signal, libc::SIGHUP | libc::SIGINT | libc::SIGQUIT | libc::SIGTERM)
 }
 
-/// `SIGTERM`, `SIGRTMIN+3`: a signal for messages.
+/// The name used in messages, such as `SIGTERM` or `SIGRTMIN+3`.
 pub fn signal_name(signal: i32) -> String {
     match Signal::try_from(signal) {
         Ok(signal) => signal.as_str().to_owned(),

@@ -1,4 +1,4 @@
-//! Makes everything ready for a job before the lock is asked for, and starts the job.
+//! Prepares a job before the lock is acquired, and starts it afterwards.
 
 use super::guard::{Guard, ReleaseLock};
 use super::inherited;
@@ -20,7 +20,7 @@ use nix::unistd::{getpgrp, getpid};
 use std::ffi::CString;
 use std::{fs, io};
 
-/// What the system refused, and its reason.
+/// A description of the step that failed, and the OS error.
 pub type StartError = (&'static str, io::Error);
 
 /// For [`Result::map_err`].
@@ -38,8 +38,8 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// Makes everything ready for `argv`. With `release_lock` there is a guard, which is forked now and calls it when this
-    /// process was killed. Must be called while the process has one thread.
+    /// Prepares to run `argv`. If `release_lock` is given, forks the guard, which calls it if the wrapper is killed. Must
+    /// be called while the process has one thread.
     pub fn new(
         shared: SharedState,
         argv: &'static [CString],
@@ -53,7 +53,7 @@ impl Prepared {
         }
         let before = children();
         prctl::set_child_subreaper(true)
-            .map_err(failed("cannot look after what the command leaves behind"))?;
+            .map_err(failed("cannot become the subreaper of the command's processes"))?;
         let terminal = Terminal::detect();
         let group = if terminal.is_some() { Group::Shared } else { Group::Own };
         let plan = Plan { shared, policy, argv, group, wrapper_group: getpgrp() };
@@ -61,8 +61,7 @@ impl Prepared {
         Ok(Self { plan, guard: guard.map_err(failed("cannot fork the guard"))?, terminal, before })
     }
 
-    /// While there is no job: reaps orphans that became our children, as the init of a container has to. Not the guard, and
-    /// not the children that this process had already.
+    /// Reaps orphans during the wait for the lock, as a container's init must. Skips the guard and inherited children.
     pub fn reap_orphans(&self) {
         let guard = self.guard.as_ref().map(|guard| guard.pid);
         for child in children() {
@@ -72,8 +71,8 @@ impl Prepared {
         }
     }
 
-    /// Starts the job with these additions to its environment (`NAME=value`), the first of which no other run has. The
-    /// shared state must hold a lease. `early` are signals for the job.
+    /// Starts the job; the shared state must already hold a lease. `additions` are environment entries (`NAME=value`),
+    /// and the first must be unique to this run. `early` holds signals to forward to the job.
     pub fn start(mut self, additions: &[CString], early: Vec<Arrived>) -> Result<Job, StartError> {
         let alarm = Alarm::new().map_err(failed("cannot make a timer"))?;
         let plan = self.plan;
@@ -98,8 +97,8 @@ impl Prepared {
     }
 }
 
-/// There is no job after all. If we did not wait for the guard, another process would have to reap it, and the first process
-/// of a container may not do that.
+/// If the job was never started, ends and reaps the guard. Otherwise init would have to reap it, and a container's init
+/// might never do so.
 impl Drop for Prepared {
     fn drop(&mut self) {
         if let Some(guard) = self.guard.take() {

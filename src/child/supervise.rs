@@ -1,15 +1,16 @@
-//! The wrapper's main thread while there is a job.
+//! The wrapper's main loop while the job runs.
 //!
-//! It passes signals on, stops when the job is stopped, and hears from the job's parent what the job does. The guard ends
-//! the job when the lease ends. If the guard is late, this process kills the job; if the guard is dead, it takes the
-//! guard's place. It talks to no server and prints nothing: a [`JobEvent`] tells the caller what has happened.
+//! It forwards signals, stops the wrapper when the job is stopped, and reads the reports of the job's parent. The guard
+//! ends the job when the lease ends. If the guard is late, the wrapper kills the job; if the guard dies, the wrapper
+//! takes over its work. The loop neither talks to Redis nor prints: it returns a [`JobEvent`] to the caller.
 
-use super::end::{End, EndReason, JobStatus};
+use super::end::{End, EndReason};
 use super::forward::Forwarder;
 use super::launch::{Group, Plan};
 use super::message::Report;
 use super::parent::{Backstop, Due, Parent};
 use super::process::Process;
+use super::progress::{Phase, Progress};
 use super::shared_state::{Hold, MustEnd};
 use super::shutdown::Shutdown;
 use super::signals::{Arrived, Signals};
@@ -21,10 +22,6 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
-/// How long after its KILL a job may take to disappear. That is longer than guards of runs inside it are spared.
-const UNKILLABLE: Duration = Duration::from_secs(3);
-
-/// A job that was started.
 pub struct Job {
     plan: Plan,
     parent: Parent,
@@ -34,51 +31,29 @@ pub struct Job {
     forwarder: Forwarder,
     backstop: Backstop,
     snapshot: Snapshot,
-    /// The job waits for [`Hold::Wrapper`].
+    /// We have not released [`Hold::Wrapper`] yet, so the job cannot exec.
     holds: bool,
-    phase: Phase,
-    /// A signal has asked the job to end, and that is why it ends or has ended.
-    stop_requested: bool,
-    /// The last signal that may have asked for it, and when it came.
+    progress: Progress,
+    /// The last signal that may have been a request to terminate, and when it arrived.
     last_request: Option<(i32, BootTime)>,
-    has_ended: Option<MustEnd>,
-    /// The job was told to end because its lease ends or is lost.
-    lease_ended_it: bool,
-    /// When we heard that a process of the job was sent KILL.
-    killed_at: Option<BootTime>,
-    /// Why the job ends or has ended, as it was known when the guard died. `None` while the guard lives.
-    reason_at_adoption: Option<EndReason>,
     event: Option<JobEvent>,
 }
 
-/// How far the job is, as its parent has reported.
-#[derive(Clone, Copy, Debug)]
-enum Phase {
-    /// Its parent was told to start it.
-    Starting,
-    /// Its first process has this pid.
-    Running(i32),
-    /// The first process has ended; others may be cleaning up.
-    Ended(i32, JobStatus),
-    /// It never ran.
-    Failed(EndReason),
-}
-
-/// What [`Job::next`] came back for.
+/// Why [`Job::next`] returned.
 #[derive(Clone, Copy, Debug)]
 pub enum JobEvent {
-    /// `event_fd` is readable, or it is `until`.
+    /// `event_fd` is readable, or the time `until` has been reached.
     Woken,
-    /// The lease runs out or the lock is lost: the job was just told to end.
+    /// The job was just sent TERM, because the lease is running out or the lock is lost.
     Termed,
     /// The guard died, and we are ending the job.
     GuardDied,
-    /// Nothing is left of the job that had to end.
+    /// All processes that had to end have ended, or we gave up on them.
     Over(End),
 }
 
 impl Job {
-    /// A job that is being started. `early` came before there was a job.
+    /// `early` holds the signals that arrived before the job existed.
     pub(super) fn new(
         plan: Plan,
         parent: Parent,
@@ -97,31 +72,27 @@ impl Job {
             backstop: Backstop::default(),
             snapshot: Snapshot::default(),
             holds: plan.group == Group::Shared,
-            phase: Phase::Starting,
-            stop_requested: false,
+            progress: Progress::default(),
             last_request: None,
-            has_ended: None,
-            lease_ended_it: false,
-            killed_at: None,
-            reason_at_adoption: None,
             event: None,
         }
     }
 
-    /// Waits for the next event. `event_fd` and `until` are the caller's: they end the wait, too.
+    /// Waits for the next event. Also returns when `event_fd` becomes readable, or at `until`.
     pub fn next(&mut self, signals: &mut Signals, event_fd: BorrowedFd<'_>, until: BootTime) -> JobEvent {
         loop {
             let next = self.listen();
             if let Some(event) = self.event.take() {
                 return event;
             }
-            // First: the job may have ended by a key (^C) whose signal we get as well, and then its whole group has to end.
+            // Read signals before checking for the end: if ^C ended the leader, we got SIGINT too, and must wait for the
+            // whole group.
             let child_changed = self.take_signals(signals);
             if child_changed && matches!(self.parent, Parent::Wrapper { .. }) {
-                // The child may have changed after `listen`, and no second signal will wake us for it.
+                // The child may have exited or stopped after `listen`. We have consumed its SIGCHLD, so check again now.
                 continue;
             }
-            if let Some(end) = self.end() {
+            if let Some(end) = self.progress.end(self.plan.shared) {
                 if let Some(terminal) = self.terminal.as_ref().filter(|_| end.was_killed()) {
                     terminal.restore();
                 }
@@ -135,14 +106,15 @@ impl Job {
         }
     }
 
-    /// The lock is lost: all of the job has to end, after `grace` at the latest.
+    /// Ends the whole job within `grace`. Called when the lock is lost.
     pub fn lose(&self, grace: Duration) {
         self.plan.shared.stop_by(BootTime::now() + grace);
         self.parent.wake_guard();
     }
 
-    /// Sends the job `signal`, and waits for the end of its whole group. Unlike a signal to this process, that says nothing
-    /// about this host: it was the job's run. False: there is no job yet.
+    /// Sends `signal` to the job and requires its whole group to end. Returns false if there is no job yet. Unlike a
+    /// signal to the wrapper, this does not suggest that the host is going down, so it does not set
+    /// [`End::stop_requested`].
     pub fn stop(&mut self, signal: i32) -> bool {
         let leader = self.pid();
         let is_there = self.parent.may_signal(leader);
@@ -159,10 +131,7 @@ impl Job {
 
     /// The job's first process; 0 while there is none.
     pub const fn pid(&self) -> i32 {
-        match self.phase {
-            Phase::Running(pid) | Phase::Ended(pid, _) => pid,
-            Phase::Starting | Phase::Failed(_) => 0,
-        }
+        self.progress.pid()
     }
 
     pub fn left_behind(&self) -> usize {
@@ -182,7 +151,7 @@ impl Job {
         }
     }
 
-    /// Reads what the job's parent reports, or does the parent's work. Gives the moment of the next look.
+    /// Reads the guard's reports or, without a guard, runs the shutdown step itself. Returns when to call it again.
     fn listen(&mut self) -> BootTime {
         self.receive_all();
         loop {
@@ -190,7 +159,7 @@ impl Job {
             let mut reports = Vec::new();
             let next = shutdown.step(&mut |report| reports.push(report));
             let must_end = self.plan.shared.must_end();
-            // A job that has ended meanwhile has reported its start before that.
+            // Read the channel first: the job's `Started` must be handled before an `Ended` in `reports`.
             self.receive_all();
             for report in reports {
                 self.receive(report);
@@ -211,7 +180,7 @@ impl Job {
                         sys::wait_for(guard.pid);
                         self.adopt();
                     }
-                    // The job was executed, or is dead.
+                    // The job's end of the channel closes when it execs or dies.
                     Parent::Wrapper { job, .. } => *job = None,
                 },
             }
@@ -219,18 +188,19 @@ impl Job {
     }
 
     fn receive(&mut self, report: Report) {
-        match (report, self.phase) {
-            (Report::Started(pid), Phase::Starting) => self.phase = Phase::Running(pid),
-            (Report::NotRun(reason), _) => self.phase = Phase::Failed(reason),
-            // The job's process was killed while it waited for the lock, when it still had the guard's name.
-            (Report::Ended(_), Phase::Starting) => self.phase = Phase::Failed(EndReason::NoGuard),
+        match (report, self.progress.phase) {
+            (Report::Started(pid), Phase::Starting) => self.progress.phase = Phase::Running(pid),
+            (Report::NotRun(reason), _) => self.progress.phase = Phase::Failed(reason),
+            // The pre-forked process was killed while it waited for the lock. It still had the guard's process name, so
+            // report a killed guard.
+            (Report::Ended(_), Phase::Starting) => self.progress.phase = Phase::Failed(EndReason::NoGuard),
             (Report::Ended(status), Phase::Running(pid)) => {
                 let now = BootTime::now();
-                // It was killed with its lease while it waited to be executed.
+                // If the lease ran out before the process could exec, the command never started.
                 let was_waiting = now >= self.plan.shared.term_at() && self.plan.shared.forbid_start();
-                self.phase = Phase::Ended(pid, status);
+                self.progress.phase = Phase::Ended(pid, status);
                 if was_waiting {
-                    self.phase = Phase::Failed(EndReason::NeverStarted);
+                    self.progress.phase = Phase::Failed(EndReason::NeverStarted);
                 }
                 if self.last_request.is_some_and(|(signal, at)| status.may_come_of(signal, now.after(at))) {
                     self.end_was_asked_for();
@@ -239,7 +209,7 @@ impl Job {
             (Report::Stopped(signal), Phase::Running(pid)) => {
                 if self.forwarder.follows_stop(signal) {
                     self.plan.shared.set_follows_stop(true);
-                    // The job may have been continued since. If that happens later, the guard continues this process.
+                    // Do not stop if the job has already been resumed. If it is resumed later, the guard resumes us too.
                     if Process::is_stopped(pid) {
                         sys::stop_as(signal);
                     }
@@ -247,34 +217,39 @@ impl Job {
                 }
             }
             (Report::Termed, _) => {
-                if !std::mem::replace(&mut self.lease_ended_it, true) && self.reason_at_adoption.is_none() {
+                if !std::mem::replace(&mut self.progress.lease_ended_it, true)
+                    && self.progress.reason_at_adoption.is_none()
+                {
                     self.event = Some(JobEvent::Termed);
                 }
             }
             (Report::Killed, _) => {
-                self.lease_ended_it = true;
-                self.killed_at.get_or_insert_with(BootTime::now);
+                self.progress.lease_ended_it = true;
+                self.progress.killed_at.get_or_insert_with(BootTime::now);
             }
-            (Report::LeftoversKilled, _) => self.killed_at = Some(BootTime::now()),
-            (Report::AllEnded(must_end), _) => self.has_ended = self.has_ended.max(Some(must_end)),
+            (Report::LeftoversKilled, _) => self.progress.killed_at = Some(BootTime::now()),
+            (Report::AllEnded(must_end), _) => {
+                self.progress.has_ended = self.progress.has_ended.max(Some(must_end));
+            }
             (Report::Started(_) | Report::Ended(_) | Report::Stopped(_), _) => {}
         }
     }
 
-    /// Acts on all signals that have come. True: a child has changed.
+    /// Handles all pending signals. Returns whether SIGCHLD was among them.
     fn take_signals(&mut self, signals: &mut Signals) -> bool {
         let mut arrived = signals.take_all();
         if let Parent::Guard(guard) = &self.parent {
-            // The guard continues us, not the job.
+            // A SIGCONT from the guard is meant for the wrapper only: do not forward it.
             arrived.retain(|arrived| (arrived.signal, arrived.sender) != (libc::SIGCONT, Some(guard.pid)));
         }
         if !self.holds {
-            // After the signals were read: if there is still no job, it cannot have got them with its group.
+            // Read reports after signals: if the job has still not started, it cannot have received these signals through
+            // its process group.
             self.receive_all();
         }
-        let (starting, leader) = (matches!(self.phase, Phase::Starting), self.pid());
+        let (starting, leader) = (matches!(self.progress.phase, Phase::Starting), self.pid());
         let child_changed = arrived.iter().any(|arrived| arrived.signal == libc::SIGCHLD);
-        // While there was no job, the wait for the lock has read SIGCHLD: the guard may have been stopped since then.
+        // The wait for the lock discards SIGCHLD, so at the start the guard may be stopped without our knowing.
         if child_changed || starting {
             self.parent.look_after_children(leader);
         }
@@ -283,45 +258,46 @@ impl Job {
         let not_in_group = starting || self.holds;
         let requests = self.forwarder.pass_on(arrived, not_in_group, reachable, self.terminal.as_ref());
         if self.holds && !starting {
-            // The job is in our group by now, and has just got the signals that came before. It has handled none yet, so one
-            // that it got twice counts once.
+            // The job has joined our group and we have forwarded the earlier signals, so let it exec. It still blocks all
+            // signals, so the kernel merges a standard signal that it received twice.
             self.holds = false;
             self.plan.shared.let_go(Hold::Wrapper);
         }
         for signal in requests {
             let hung_up = signal == libc::SIGHUP && self.terminal.as_ref().is_some_and(Terminal::is_hung_up);
-            if signal == libc::SIGTERM || hung_up || matches!(self.phase, Phase::Ended(..)) {
+            if signal == libc::SIGTERM || hung_up || matches!(self.progress.phase, Phase::Ended(..)) {
                 self.end_was_asked_for();
             } else {
-                // A daemon may only read its settings again, and a prompt drop a line. How the job ends will tell.
+                // The job may survive this signal: a daemon reloads on HUP, a prompt discards its line on INT. Decide
+                // later, from the exit status.
                 self.last_request = Some((signal, BootTime::now()));
             }
         }
         child_changed
     }
 
-    /// The job's whole group has to end, not the leader alone.
+    /// Records that a signal asked the job to terminate. Its whole group must then end, not only the leader.
     fn end_was_asked_for(&mut self) {
-        self.stop_requested = true;
+        self.progress.stop_requested = true;
         self.plan.shared.require_end(MustEnd::Group);
         self.parent.wake_guard();
     }
 
-    /// What this process does itself when the lease ends, besides the guard. Gives the moment of the next look.
+    /// Enforces the end of the lease, in case the guard fails to. Returns when to call it again.
     fn check_deadline(&mut self) -> BootTime {
-        let gives_up = self.killed_at.map_or(BootTime::NEVER, |at| at + UNKILLABLE);
+        let gives_up = self.progress.gives_up_at();
         let Parent::Guard(guard) = &self.parent else { return gives_up };
         let (shared, again) = (self.plan.shared, self.plan.policy.half_margin);
         let (now, term_at) = (BootTime::now(), shared.term_at());
-        if matches!(self.phase, Phase::Starting) {
-            // Wrapper or guard may have been stopped before the guard forked the job.
+        if matches!(self.progress.phase, Phase::Starting) {
+            // The lease can run out before the job starts if the wrapper or the guard was stopped.
             if now >= term_at && shared.forbid_start() {
-                self.phase = Phase::Failed(EndReason::NeverStarted);
+                self.progress.phase = Phase::Failed(EndReason::NeverStarted);
                 return now;
             }
             return term_at.max(now + again);
         }
-        if !self.plan.policy.stops_on_loss || self.only_leftovers_live() {
+        if !self.plan.policy.stops_on_loss || self.progress.only_leftovers_live(self.plan.shared) {
             return gives_up;
         }
         let (deadline, guard, leader) = (shared.deadline(), guard.pid, self.pid());
@@ -332,18 +308,18 @@ impl Job {
                 if now < term_at {
                     return next.min(term_at);
                 }
-                if !self.lease_ended_it {
+                if !self.progress.lease_ended_it {
                     self.parent.wake_guard();
                 }
                 return next;
             }
             Due::KillKnown => {
-                // Also if the lease is extended now.
+                // Make the decision final, even if a renewal succeeds now.
                 shared.stop_by(now);
                 self.receive(Report::Termed);
                 self.receive(Report::Killed);
-                // No other process can have the leader's pid and group: the guard lives, and has not reaped it.
-                if matches!(self.phase, Phase::Running(_)) {
+                // The leader's pid and group id cannot have been reused: the guard is alive and has not reaped it.
+                if matches!(self.progress.phase, Phase::Running(_)) {
                     if self.plan.group == Group::Own {
                         sys::send(-leader, libc::SIGKILL);
                     }
@@ -358,46 +334,17 @@ impl Job {
         now + again
     }
 
-    /// Whether the leader has ended, and what it has left behind may live on.
-    fn only_leftovers_live(&self) -> bool {
-        matches!(self.phase, Phase::Ended(..)) && self.plan.shared.must_end() == MustEnd::Leader
-    }
-
-    /// The guard is dead. The kernel has sent KILL to the leader, and this process has got the others as its children: ends
-    /// them.
+    /// Takes over after the guard has died. The kernel has killed the leader and reparented the job's other processes to
+    /// the wrapper, which must now end them.
     fn adopt(&mut self) {
-        if matches!(self.phase, Phase::Starting | Phase::Running(_)) && self.plan.shared.forbid_start() {
-            // If the guard had forked the job, that process has died before it was executed.
-            self.phase = Phase::Failed(EndReason::NoGuard);
-        }
-        self.reason_at_adoption = Some(match self.phase {
-            _ if self.lease_ended_it => EndReason::Lease,
-            Phase::Ended(..) => EndReason::Itself,
-            _ => EndReason::GuardKilled,
-        });
+        self.progress.note_guard_death(self.plan.shared);
         let mut shutdown = Shutdown::new(self.plan, self.pid(), self.others.clone());
-        if !self.only_leftovers_live() {
+        if !self.progress.only_leftovers_live(self.plan.shared) {
             shutdown.end_now();
-            if !self.lease_ended_it && self.pid() != 0 {
+            if !self.progress.lease_ended_it && self.pid() != 0 {
                 self.event = Some(JobEvent::GuardDied);
             }
         }
         self.parent = Parent::Wrapper { shutdown: Box::new(shutdown), job: None };
-    }
-
-    /// How the job ended, once it has.
-    fn end(&self) -> Option<End> {
-        let status = if let Phase::Ended(_, status) = self.phase { Some(status) } else { None };
-        let reason = match self.phase {
-            Phase::Failed(reason) => reason,
-            Phase::Ended(_, status) if self.has_ended >= Some(self.plan.shared.must_end()) => {
-                status.reason(self.lease_ended_it, self.reason_at_adoption)
-            }
-            _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE) => {
-                if sys::may_signal(self.pid()) { EndReason::Unkillable } else { EndReason::AnotherUser }
-            }
-            _ => return None,
-        };
-        Some(End { reason, status, stop_requested: self.stop_requested })
     }
 }

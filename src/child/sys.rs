@@ -17,10 +17,10 @@ use std::ffi::{CStr, CString, c_char};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::time::Duration;
 
-// ---- Signals: sent, ignored, blocked, died of
+// ---- Signals
 
-/// Sends `signal` to a process (`target` > 1) or a group (`target` < -1); false: there is none, or it may not be
-/// signalled. Whatever this program signals gets it from here or from a [`Pin`].
+/// Sends `signal` to a process (`target` > 1) or a group (`target` < -1). Returns false if the target does not exist or
+/// permission is denied. All signals to other processes go through this function or a [`Pin`].
 ///
 /// # Panics
 /// On a target that means all processes, or this one's group.
@@ -92,7 +92,7 @@ pub(super) fn all_signals_but(left_out: &[i32]) -> SigSet {
 pub(super) fn stop_as(signal: i32) {
     // SAFETY: raise has no preconditions.
     unsafe { libc::raise(signal) };
-    // It is blocked in all threads, so this one gets it, when it unblocks the signal.
+    // All threads block the signal, so it stays pending until this thread unblocks it.
     let one: SigSet = Signal::try_from(signal).into_iter().collect();
     let _ = one.thread_unblock();
     let _ = one.thread_block();
@@ -110,12 +110,12 @@ pub fn die_of(signal: i32) -> ! {
     exit_now(128 + signal)
 }
 
-// ---- Children. Not through nix, which refuses deaths by real-time signals.
+// ---- Children. These use libc, because nix returns an error for a child killed by a real-time signal.
 
-/// waitid(2), which never waits here. Gives the pid of a child that has changed, how (`CLD_…`), and its status or signal.
+/// Non-blocking waitid(2). Returns the child's pid, the kind of change (`CLD_…`), and the status or signal.
 fn change(kind: libc::idtype_t, pid: i32, options: i32) -> Option<(i32, i32, i32)> {
-    // SAFETY: plain data for which all zeroes is a value, and which outlives the call. waitid fills the members that
-    // are read, or leaves zeroes.
+    // SAFETY: `info` is valid when zeroed and outlives the call. waitid either fills the fields read here or leaves them
+    // zero.
     unsafe {
         let mut info: libc::siginfo_t = std::mem::zeroed();
         let done = libc::waitid(kind, pid.unsigned_abs(), &raw mut info, options | libc::WNOHANG);
@@ -136,12 +136,12 @@ pub(super) fn ended(child: i32) -> Option<JobStatus> {
     })
 }
 
-/// Reaps a child if it is a zombie; false: it is none.
+/// Reaps a child if it is a zombie, and returns whether it was.
 pub(super) fn reap_zombie(child: i32) -> bool {
     change(libc::P_PID, child, libc::WEXITED).is_some()
 }
 
-/// Reaps children that have ended, until one of `keep` is met.
+/// Reaps dead children, stopping at the first one that is in `keep`.
 pub(super) fn reap_zombies(keep: &[i32]) {
     while let Some((pid, ..)) = change(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT) {
         if keep.contains(&pid) || !reap_zombie(pid) {
@@ -192,8 +192,8 @@ impl Image {
     }
 }
 
-/// Ends the process at once: runs no destructors, does not write what its parent has buffered, and saves the time that the C
-/// library takes to clean up.
+/// Exits at once, without running destructors, flushing buffers inherited through fork, or spending time on libc's
+/// cleanup.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: _exit has no preconditions.
     unsafe { libc::_exit(code) }
@@ -201,10 +201,12 @@ pub fn exit_now(code: i32) -> ! {
 
 // ---- Descriptors
 
-/// This program's descriptors are below this, or not far above the guard's socket: each gets the lowest free number.
+/// [`close_inherited_but`] scans up to this descriptor, or a little past the guard's own if those are higher. That covers
+/// all that the wrapper opened, since the kernel assigns the lowest free number.
 const HIGHEST_OWN: i32 = 256;
 
-/// Lets the guard open as many descriptors as it may, for pidfds. Only after the job was forked, which has the caller's limit.
+/// Raises the guard's descriptor limit to make room for pidfds. Call it after forking the job, which must keep the
+/// caller's limit.
 pub(super) fn raise_descriptor_limit() {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
@@ -212,7 +214,7 @@ pub(super) fn raise_descriptor_limit() {
 }
 
 pub(super) fn is_closed(fd: i32) -> bool {
-    // SAFETY: only asks.
+    // SAFETY: F_GETFD changes nothing.
     unsafe { libc::fcntl(fd, libc::F_GETFD) == -1 }
 }
 
@@ -222,12 +224,12 @@ pub(super) fn close_raw(fd: i32) {
     unsafe { libc::close(fd) };
 }
 
-/// In the guard: closes what the wrapper has opened, except `keep`. All of that is close-on-exec. The rest comes from the
-/// caller and is for the job.
+/// In the guard: closes the descriptors that the wrapper opened, except `keep`. They are recognised by close-on-exec; the
+/// others come from the caller and stay open for the job.
 pub(super) fn close_inherited_but(keep: [i32; 3]) {
     let newest = keep.into_iter().max().unwrap_or(0);
     for fd in (3..HIGHEST_OWN.max(newest + 16)).filter(|fd| !keep.contains(fd)) {
-        // SAFETY: only asks.
+        // SAFETY: F_GETFD changes nothing.
         if unsafe { libc::fcntl(fd, libc::F_GETFD) } == libc::FD_CLOEXEC {
             close_raw(fd);
         }
@@ -255,8 +257,8 @@ pub(super) fn close_all_but(mut keep: [i32; 3]) {
 /// and messages for standard error would go there.
 pub(super) fn open_standard_descriptors() {
     for _ in (0..3).filter(|fd| is_closed(*fd)) {
-        // The lowest free number is used, so going up fills the holes. Where there is no /dev, the root directory does:
-        // nothing can be written to it.
+        // open(2) returns the lowest free number, so each call fills one gap. Without /dev, fall back to the root
+        // directory, which cannot be written to.
         let _ = open("/dev/null", OFlag::O_RDWR, Mode::empty())
             .or_else(|_| open("/", OFlag::O_PATH, Mode::empty()))
             .map(IntoRawFd::into_raw_fd);
@@ -283,7 +285,7 @@ impl Alarm {
         };
     }
 
-    /// Waits until one of `fds` is readable, or until `moment`. True: the first one is.
+    /// Waits until one of `fds` is readable, or until `moment`. Returns whether the first of `fds` is readable.
     pub(super) fn wait(&self, moment: BootTime, fds: [Option<BorrowedFd<'_>>; 3]) -> bool {
         self.set(moment);
         let fds = fds.into_iter().flatten().chain([self.as_fd()]);

@@ -27,8 +27,8 @@ impl Terminal {
         tcgetattr(&self.device).is_err()
     }
 
-    /// Sets the modes as they were, after a job that was killed before it could do that. Not in the background: another job
-    /// may use the terminal by now. Does not wait until output is written, which ^S can delay for ever.
+    /// Restores the terminal modes after the job was killed. Does nothing in the background, where another job may be
+    /// using the terminal. Does not wait for pending output, which ^S can delay for ever.
     pub(super) fn restore(&self) {
         if let Some(modes) = &self.modes
             && tcgetpgrp(&self.device) == Ok(getpgrp())
@@ -38,9 +38,9 @@ impl Terminal {
     }
 }
 
-/// Whether no shell could resume `group`, the wrapper's: this process has no ancestor in the same session and in another
-/// group. The kernel looks at all members of the group. If another member has such an ancestor and we have not, that is no
-/// matter: the group can be resumed with or without us.
+/// Whether the wrapper's `group` is orphaned, so that no shell could resume it: we have no ancestor in the same session
+/// but in another group. The kernel checks every member of the group, but our own ancestors are enough here: if another
+/// member has such a parent, the group can be resumed with or without us.
 pub(super) fn group_is_orphaned(group: Pid) -> bool {
     let session = getsid(None);
     // The group's leader started the session, so all ancestors are outside of it: cron, ssh, systemd and CI do that.

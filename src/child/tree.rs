@@ -1,10 +1,10 @@
 //! The job's processes, as `/proc` shows them, each held by a pidfd so that a signal cannot reach another process.
 //!
-//! Reading `/proc` takes 30 µs a process: 5 ms on a small host, 150 ms on a large one. So one reading finds all generations,
-//! and it is made *before* the moment at which they have to be killed.
+//! Scanning `/proc` takes 30 µs per process: 5 ms on a small host, 150 ms on a large one. So a single scan finds all
+//! descendants, and it runs *before* they have to be killed.
 //!
-//! A pid that was read may belong to another process a moment later. So a pidfd is opened, and then the process is read
-//! again. It belongs to the job if its parent is this process, or a process of the job that is held by a pidfd and lives.
+//! A pid may be reused right after the scan. So we open a pidfd and then read the process again. It belongs to the job if
+//! its parent is the job's parent, or a live process of the job for which we hold a pidfd.
 
 use super::process::{self, Process};
 use super::sys::{self, Pin};
@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::ffi::CString;
 use std::time::Duration;
 
-/// How long before the deadline the job's processes are read. On a busy machine that was seen to take 60 ms.
+/// How long before the deadline the scan starts. On a busy machine it has taken 60 ms.
 const AHEAD: Duration = Duration::from_millis(250);
 
 struct Member {
@@ -27,7 +27,7 @@ struct Member {
 pub(super) struct ProcessTree {
     parent: i32,
     members: Vec<Member>,
-    /// A zombie was reaped. Its children may have come to `parent` since the reading.
+    /// A zombie was reaped. Its children may have been reparented to `parent` since the scan.
     reaped: bool,
 }
 
@@ -46,7 +46,7 @@ impl ProcessTree {
         Self::find_before(BootTime::NEVER, parent, leader, others).unwrap_or_default()
     }
 
-    /// The same; `None` when that would take until `limit`.
+    /// Like [`Self::find`], but gives up at `limit` and returns `None`.
     fn find_before(limit: BootTime, parent: i32, leader: i32, others: &OtherChildren) -> Option<Self> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
         for process in process::all_before(limit)? {
@@ -89,7 +89,8 @@ impl ProcessTree {
         }
     }
 
-    /// Whether there may be a process besides `leader`. One that is just exiting counts: only then do its children come to us.
+    /// Whether a process other than `leader` may remain. One that has just exited counts, since the scan may have missed
+    /// its children.
     pub(super) fn may_have_more_than(&self, leader: i32) -> bool {
         self.reaped || self.living_besides(leader) > 0
     }
@@ -115,7 +116,7 @@ impl ProcessTree {
     }
 }
 
-/// The job's processes, read a little before they have to be killed. Later readings find those that were forked since.
+/// The job's processes, scanned shortly before they have to be killed. Later scans find any that were forked since.
 #[derive(Default)]
 pub(super) struct Snapshot {
     deadline: Option<BootTime>,
@@ -123,8 +124,8 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Reads shortly before `deadline`, and gives up at `deadline`, when the KILL must not wait. Gives the moment of the next
-    /// call.
+    /// Takes the snapshot if `deadline` is near. Gives up at `deadline`, so as not to delay the KILL. Returns when to
+    /// call it again.
     pub(super) fn read(
         &mut self,
         deadline: BootTime,
@@ -143,7 +144,7 @@ impl Snapshot {
         deadline
     }
 
-    /// KILL to all that were read.
+    /// Sends KILL to the processes in the snapshot.
     pub(super) fn kill(&mut self, spare: Spare) {
         if let Some(tree) = self.tree.take() {
             tree.send(libc::SIGKILL, None, spare);
@@ -156,8 +157,8 @@ impl Snapshot {
 pub(super) struct OtherChildren {
     /// Children that this process had before the job: never touched.
     pub(super) before: Vec<i32>,
-    /// An environment entry that only the job's processes have. `None` when all orphans that this process gets are the job's.
-    /// It gets others if it had children before, or is the init of a container.
+    /// An environment entry that identifies the job's processes. Set only if unrelated orphans can be reparented to us:
+    /// when we inherited children, or are a container's init.
     pub(super) marker: Option<CString>,
 }
 

@@ -23,7 +23,7 @@ use crate::exit_status::UserError;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::ffi::OsString;
 
-/// Run and verbs as one definition.
+/// The options of a run and all verbs, in one clap definition.
 #[derive(Debug, Parser)]
 #[command(
     name = "redlock-run",
@@ -38,13 +38,13 @@ struct Everything {
     verb: Option<Verb>,
 }
 
-/// What was asked for.
+/// The parsed command line.
 #[derive(Debug)]
 pub enum Invocation {
     /// A command under a lock.
     Run(Box<RunArgs>),
     Verb(Box<Verb>),
-    /// A completion script asks for the candidates at the end of these words.
+    /// A shell completion script asks how to complete the last of these words.
     Complete(Vec<String>),
     /// `--help`, `--version`: a text for standard output.
     Text(String),

@@ -1,10 +1,10 @@
-//! Reads the usual line of a run without clap, which builds all options with their help first: a sixth of a whole run's time.
+//! A fast path for common command lines. clap first builds every option and its help, which takes a sixth of a short run.
 
 use super::args::RunArgs;
 use std::ffi::OsString;
 
-/// Reads `OPTION VALUE … -- COMMAND …` with a key and the most common options. `None` for any other line: clap reads that,
-/// and reports all errors.
+/// Parses `OPTION VALUE … -- COMMAND …` if it has a key and only the most common options. Otherwise returns `None`,
+/// leaving the parsing and all error messages to clap.
 pub fn plain_run(words: &[OsString]) -> Option<RunArgs> {
     let (mut run, mut words) = (RunArgs::default(), words.iter());
     loop {

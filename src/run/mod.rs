@@ -1,7 +1,8 @@
 //! A run: takes the lock, starts the job, waits for its end, releases the lock, and ends as the job did.
 //!
-//! Only this module knows both the lock and the job. The renewer writes each lease into the shared state, where the guard
-//! reads it. The loop in `under_lock` hears of both. The lock is released only when the job has ended.
+//! This module connects the lock and the job. The renewer writes each lease into the shared state, where the guard reads
+//! it. The loop in `under_lock` handles the events of both renewer and job. The lock is released only after the job has
+//! ended.
 
 mod report;
 mod waiting;
@@ -27,7 +28,7 @@ use std::os::fd::BorrowedFd;
 use std::time::SystemTime;
 use waiting::Waiting;
 
-/// Carries out a run. An error means that the system refused something.
+/// Runs the command under the lock. Fails on invalid settings or an OS error.
 pub fn run(args: &RunArgs) -> Result<Ending> {
     let (config, mut nodes) = RunConfig::new(args)?;
     if !config.guarded && threads::are_refused() {
@@ -36,7 +37,7 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
         let error = UserError { status: ExitStatus::System, fact: fact.into(), hint: None };
         return Err(error.hint("leave --no-guard out, or update Docker to 20.10.10 or later").into());
     }
-    // Not before the settings are read: ^C then still ends a run that hangs in reading a password file.
+    // Block signals only after reading the settings, so that ^C still works if reading a password file hangs.
     let mut signals = Signals::install().context("cannot receive signals")?;
     let mut until_signal = UntilSignal::new(&mut signals, 1);
     if !config.delay.is_zero() && pause(BootTime::now() + config.delay, &mut until_signal).is_err() {
@@ -50,13 +51,13 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
         stops_on_loss: config.stops_on_loss,
     };
     let renewer_fds = RenewerFds::new().context("cannot make an eventfd")?;
-    // For `environment`: the key, the outer runs, and less than 512 bytes for the rest.
+    // Space for the entries from `environment`: the key, the outer runs, and less than 512 bytes for the rest.
     let room = config.options.key().as_bytes().len() + config.options.outer_runs.to_string().len() + 512;
     let shared = SharedState::new(room).context("cannot get memory")?;
     let release_lock = config.guarded.then(|| release_lock(nodes.again(), &config));
     let announce = |token: Token| shared.set_token(token.into());
     let mut waiting = Waiting::new(&config);
-    // The guard is forked while Redis answers, so it costs no time. There is still one thread.
+    // Send the request first, so that forking the guard overlaps with the round trip. There is still only one thread.
     let acquisition = Acquisition::begin(&mut nodes, &config.options, &announce);
     let prepared = match Prepared::new(shared, config.argv, policy, release_lock) {
         Ok(prepared) => prepared,
@@ -79,12 +80,13 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
     under_lock(&config, renewer, &held, shared, prepared, &mut signals)
 }
 
-/// The same error, as [`messages::system`] reads it.
+/// Converts the error to the form that [`messages::system`] expects.
 fn refused((what, reason): StartError) -> anyhow::Error {
     anyhow::Error::new(reason).context(what)
 }
 
-/// What the guard does when this process was killed and the whole job has ended. The guard opens connections of its own.
+/// Builds the function with which the guard releases the lock if the wrapper is killed. The guard opens its own
+/// connections.
 fn release_lock(mut nodes: Nodes, config: &RunConfig) -> ReleaseLock {
     let slots = config.options.slots.clone();
     let records = config.keeps_records.then_some(RunRecords { record: None, tick_record: None });
@@ -155,12 +157,13 @@ fn under_lock(
     let nodes = renewer.stop();
     renewer.events().for_each(|news| report.handle(news));
     let records = records(config, held, &report, end);
-    // Without a release, the lock lasts until its lease ends.
+    // If the job survived KILL, keep the lock until its lease expires.
     let job_lives = matches!(end.reason, EndReason::Unkillable | EndReason::AnotherUser);
     let releases = !job_lives && (!report.lost || records.is_some());
     let released = nodes.filter(|_| releases).map(|mut nodes| {
         let mut until_signal = UntilSignal::new(signals, if end.stop_requested { 1 } else { 2 });
-        // A lock that is not released expires. A tick that is not marked as finished runs again: that is worth waiting for.
+        // Wait longer for Redis if there is a tick to record: an unreleased lock just expires, but an unrecorded tick
+        // runs again.
         let marks = records.as_ref().is_some_and(|records| records.tick_record.is_some());
         let until = if marks { report.lease.valid_until } else { BootTime::now() };
         let released = release(&mut nodes, key, token, records.as_ref(), until, &mut until_signal);
@@ -175,12 +178,13 @@ fn under_lock(
     Ok(report.ending(end, released.as_ref().filter(|_| !report.lost)))
 }
 
-/// What the run leaves in Redis: how it ended, and whether it was this tick's run, so that no other host runs the command.
+/// The records to store in Redis: how the run ended, and whether it finished the `--once-per` tick, so that other hosts
+/// skip it.
 ///
 /// | the end | counts as this tick's run |
 /// |---|---|
 /// | the command ended by itself, whatever the status or signal | yes |
-/// | its status is 75, "not here, not now" | no: a broken host could be the first at every tick |
+/// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
 /// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
 /// | any other: a killed guard, a lost lock, a lease that ran out, a command that could not be started | no |
 fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) -> Option<RunRecords> {
@@ -198,7 +202,7 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
     let Seen::Run(holder) = Seen::parse(held.value.text()) else { return None };
     let counts = by_itself && !end.stop_requested && end.status != Some(JobStatus::Exited(NOT_NOW));
     let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
-        // Each node has its own time.
+        // `tick` is a placeholder: each node has its own clock, and gets its value from `ticks`.
         tick_record: TickRecord {
             tick: Tick::default(),
             command: config.command_number,
@@ -215,7 +219,7 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
     Some(RunRecords { record: Some(record), tick_record })
 }
 
-/// What the job's environment has besides the caller's. The first entry is one that no other run has.
+/// The variables added to the job's environment. The first is unique to this run, and identifies the job's processes.
 fn environment(options: &LockOptions, held: &Held) -> Result<Vec<CString>> {
     let mut entries = vec![
         ("TOKEN", held.value.token().to_string().into_bytes()),
@@ -235,12 +239,12 @@ fn environment(options: &LockOptions, held: &Held) -> Result<Vec<CString>> {
     Ok(entries.into_iter().map(entry).collect::<std::result::Result<_, _>>()?)
 }
 
-/// Ends a wait for Redis when so many signals have come that ask this process to end.
+/// Interrupts a wait after a given number of fatal signals.
 struct UntilSignal<'a> {
     signals: &'a mut Signals,
     missing: u32,
     last: Option<i32>,
-    /// While there is no job yet: reaps orphans.
+    /// Set during the wait for the lock, to reap orphans.
     prepared: Option<&'a Prepared>,
 }
 

@@ -1,7 +1,8 @@
-//! The Lua scripts. Each is `common.lua` and a file of its own, which names its arguments and replies.
+//! The Lua scripts. Each has a file that documents its arguments and replies; all but `put_back` are prefixed with
+//! `common.lua`.
 //!
-//! `EVAL` sends them whole. That takes one round trip and no right to `SCRIPT LOAD`, and after a restart or a failover there
-//! is nothing to load again.
+//! `EVAL` sends the full text each time. That takes one round trip, needs no permission for `SCRIPT LOAD`, and leaves
+//! nothing to reload after a restart or failover.
 
 use crate::lease::{Key, OuterRuns, SideKey, Token};
 use crate::node::hash_slot::side_key_in_cluster;
@@ -15,7 +16,7 @@ pub struct KeyNames {
     allowed: Vec<SideKey>,
     /// The node has shown that it belongs to a cluster, where side keys have other names.
     pub(in crate::node) in_cluster: bool,
-    /// The script that only reads is sent with `EVAL_RO`, which needs no right to write. Redis 6.2 does not know it.
+    /// Send the inspect script with `EVAL_RO`, which needs no write permission. Redis 6.2 lacks that command.
     pub(in crate::node) reads_only: bool,
 }
 
@@ -27,7 +28,7 @@ impl Default for KeyNames {
 }
 
 impl KeyNames {
-    /// From now on scripts do not use these.
+    /// Stops scripts from using these side keys.
     pub fn without(&mut self, side_keys: &[SideKey]) {
         self.allowed.retain(|side_key| !side_keys.contains(side_key));
     }
@@ -44,7 +45,7 @@ impl KeyNames {
 /// A script as it is sent.
 type Script = &'static [u8];
 
-/// Removes indentation and comment lines while the program is compiled. Returns the rest, and its length.
+/// Strips indentation and comment lines at compile time. Returns a buffer and the length of the code in it.
 const fn without_comments<const N: usize>(mut source: &[u8]) -> ([u8; N], usize) {
     let (mut code, mut length) = ([0; N], 0);
     while !source.is_empty() {
@@ -79,7 +80,7 @@ pub(super) static FORCE: Script = script!("common", "force");
 pub(super) static INSPECT: Script = script!("common", "inspect");
 pub(super) static PUT_BACK: Script = script!("put_back");
 
-/// Runs a script on the lock and some of its side keys.
+/// Builds the command that runs a script on the lock and the given side keys.
 pub(super) fn eval(script: Script, key: &Key, side_keys: &[SideKey], names: &KeyNames) -> Cmd {
     let only_reads = names.reads_only && script == INSPECT;
     // With room for the usual arguments: growing would copy the script.
@@ -131,7 +132,7 @@ mod tests {
         }
     }
 
-    /// To a longer command without a login Redis answers "Protocol error", which does not say that a login is missing.
+    /// Before login, Redis rejects longer commands with "Protocol error", which hides that a login is required.
     #[test]
     fn the_longest_command_has_ten_words() {
         let key = Key::new(b"job".to_vec()).unwrap();

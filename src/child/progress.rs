@@ -1,0 +1,88 @@
+//! Tracks what the wrapper knows about the job, and decides when and why the job is over.
+
+use super::end::{End, EndReason, JobStatus};
+use super::shared_state::{MustEnd, SharedState};
+use super::sys;
+use crate::clock::BootTime;
+use std::time::Duration;
+
+/// How long the wrapper waits for the job to die after KILL. Must exceed `shutdown::FOR_GUARDS`, the time that guards of
+/// nested runs get to release their locks.
+const UNKILLABLE: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Phase {
+    /// The leader has not reported its pid yet.
+    #[default]
+    Starting,
+    /// The leader has this pid.
+    Running(i32),
+    /// The leader has ended; other processes may still be cleaning up.
+    Ended(i32, JobStatus),
+    /// The command never ran.
+    Failed(EndReason),
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) phase: Phase,
+    /// See [`End::stop_requested`].
+    pub(super) stop_requested: bool,
+    /// The largest part of the job that is known to have ended.
+    pub(super) has_ended: Option<MustEnd>,
+    /// The job was sent TERM or KILL because its lease ran out or was lost.
+    pub(super) lease_ended_it: bool,
+    /// When the wrapper learned that a process of the job was sent KILL.
+    pub(super) killed_at: Option<BootTime>,
+    /// The reason for the job's end, as known when the guard died. `None` unless the guard has died.
+    pub(super) reason_at_adoption: Option<EndReason>,
+}
+
+impl Progress {
+    /// The leader's pid, or 0 if there is no leader.
+    pub(super) const fn pid(&self) -> i32 {
+        match self.phase {
+            Phase::Running(pid) | Phase::Ended(pid, _) => pid,
+            Phase::Starting | Phase::Failed(_) => 0,
+        }
+    }
+
+    /// When the wrapper stops waiting for a job that survives KILL.
+    pub(super) fn gives_up_at(&self) -> BootTime {
+        self.killed_at.map_or(BootTime::NEVER, |at| at + UNKILLABLE)
+    }
+
+    /// Whether the leader has ended and any remaining processes are allowed to keep running.
+    pub(super) fn only_leftovers_live(&self, shared: SharedState) -> bool {
+        matches!(self.phase, Phase::Ended(..)) && shared.must_end() == MustEnd::Leader
+    }
+
+    /// Cancels the job if it has not started yet, and records why it ends.
+    pub(super) fn note_guard_death(&mut self, shared: SharedState) {
+        if matches!(self.phase, Phase::Starting | Phase::Running(_)) && shared.forbid_start() {
+            // If the guard had forked the job, that process has died before it was executed.
+            self.phase = Phase::Failed(EndReason::NoGuard);
+        }
+        self.reason_at_adoption = Some(match self.phase {
+            _ if self.lease_ended_it => EndReason::Lease,
+            Phase::Ended(..) => EndReason::Itself,
+            _ => EndReason::GuardKilled,
+        });
+    }
+
+    /// How the job ended, once it has.
+    pub(super) fn end(&self, shared: SharedState) -> Option<End> {
+        let status = if let Phase::Ended(_, status) = self.phase { Some(status) } else { None };
+        let reason = match self.phase {
+            Phase::Failed(reason) => reason,
+            Phase::Ended(_, status) if self.has_ended >= Some(shared.must_end()) => {
+                status.reason(self.lease_ended_it, self.reason_at_adoption)
+            }
+            _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE) => {
+                if sys::may_signal(self.pid()) { EndReason::Unkillable } else { EndReason::AnotherUser }
+            }
+            _ => return None,
+        };
+        Some(End { reason, status, stop_requested: self.stop_requested })
+    }
+}
