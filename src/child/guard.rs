@@ -195,6 +195,8 @@ fn let_run(plan: Plan, leader: Pid, leaves_session: bool) {
         let _ = setpgid(Pid::from_raw(0), plan.wrapper_group);
         let _ = setsid();
     }
+    // It has had our name and group until now, so it may have been stopped with us.
+    sys::send(leader.as_raw(), libc::SIGCONT);
     plan.shared.let_go(Hold::Guard);
 }
 

@@ -84,6 +84,8 @@ fn become_job(shared: SharedState, image: &mut Image, parent: Pid, group: Pid, w
         return;
     }
     shared.wait_while_held(Hold::Guard);
+    // Signals so far were meant for the guard, or have also reached the wrapper, which will pass them on.
+    sys::discard_pending_signals();
     let _ = setpgid(Pid::from_raw(0), group);
     // From now on the wrapper passes signals on to the group.
     wrapper.send(Report::Started(getpid().as_raw()));

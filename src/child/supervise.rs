@@ -191,6 +191,9 @@ impl Job {
         match (report, self.progress.phase) {
             (Report::Started(pid), Phase::Starting) => self.progress.phase = Phase::Running(pid),
             (Report::NotRun(reason), _) => self.progress.phase = Phase::Failed(reason),
+            (Report::Ended(_), Phase::Starting) if BootTime::now() >= self.plan.shared.term_at() => {
+                self.progress.phase = Phase::Failed(EndReason::NeverStarted);
+            }
             // The pre-forked process was killed while it waited for the lock. It still had the guard's process name, so
             // report a killed guard.
             (Report::Ended(_), Phase::Starting) => self.progress.phase = Phase::Failed(EndReason::NoGuard),

@@ -87,6 +87,12 @@ pub(super) fn all_signals_but(left_out: &[i32]) -> SigSet {
     }
 }
 
+pub(super) fn discard_pending_signals() {
+    let (all, at_once) = (SigSet::all(), TimeSpec::new(0, 0));
+    // SAFETY: both outlive the call, and no information is asked for.
+    while unsafe { libc::sigtimedwait(all.as_ref(), std::ptr::null_mut(), at_once.as_ref()) } > 0 {}
+}
+
 /// Stops this process by the stop signal `signal`; returns when it is continued. In an orphaned process group, where no
 /// shell could continue it, the kernel does not stop it.
 pub(super) fn stop_as(signal: i32) {

@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTSTP};
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGTSTP};
 
 use super::stop;
 use crate::support::hang::Hung;
@@ -56,6 +56,27 @@ fn a_guard_that_is_killed_before_the_command_is_executed_is_71() {
     guard.signal(SIGKILL);
     run.finish().stderr_contains("before the command could start; nothing was run").expect_status(71);
     assert!(!server.redis.exists(KEY));
+}
+
+/// As `pkill redlock-guard` does: until it is executed, the job's process has the guard's name.
+#[test]
+fn a_signal_to_the_process_that_waits_for_the_lock_is_not_for_the_job() {
+    let name = "a_signal_to_the_process_that_waits_for_the_lock_is_not_for_the_job";
+    let Some(strace) = tools::find(name, "strace") else { return };
+    side_by_side(2, |number| {
+        let server = Server::start();
+        let nest = Nest::new();
+        let slowly = ["-f", "-qq", "-o", "calls", "-e", "inject=setsid:delay_enter=5000000"];
+        let program = ["redlock-run", "--url", &server.url(), "--key", KEY, "echo", "ran"];
+        let line = [&[strace.to_str().expect("text")][..], &slowly, &program].concat();
+        let mut run = Run::of("setsid", line).in_dir(nest.dir()).spawn();
+        let guard = wait_for("the guard is about to leave the session", SOON, || {
+            let calls = std::fs::read_to_string(nest.dir().join("calls")).ok()?;
+            calls.lines().find(|line| line.contains("setsid("))?.split(' ').next()?.parse().ok()
+        });
+        proc::children(guard)[0].signal([SIGTERM, SIGSTOP][number as usize]);
+        run.finish().stdout("ran\n").expect_status(0);
+    });
 }
 
 /// While its command is still looked for: the lease has nothing to do with it.
