@@ -173,3 +173,19 @@ fn what_could_wait_for_ever_or_means_nothing_is_refused() {
     run(&server, &["release", "--force", "a", "b"]).stderr_contains("one lock at a time").expect_status(64);
     assert_eq!(server.redis.query::<u64>(&["DBSIZE"]), 0);
 }
+
+/// Its one run so far has used a random slot.
+#[test]
+fn a_job_with_slots_is_paused_in_all_of_them() {
+    for names in [&["prod-*"][..], &["prod-import", "report"]] {
+        for slot in ["1", "3"] {
+            let server = Server::start();
+            let line = ["-qn", "--slots", "4", "--key", "prod-import", "true"];
+            Run::on(&server, line).env("REDLOCK_RUN_SLOT", slot).finish().expect_status(0);
+            let token = pause(&server, names);
+            run(&server, &line).expect_status(75);
+            run(&server, &[&["release", "--token", &token], names].concat()).any_output().expect_status(0);
+            assert!(!run(&server, &["status"]).stdout_text().contains("held"), "{names:?}");
+        }
+    }
+}

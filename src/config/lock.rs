@@ -14,7 +14,7 @@ use std::time::Duration;
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// Limited because a run asks for each slot in turn.
-const MOST_SLOTS: u32 = 1000;
+pub const MOST_SLOTS: u32 = 1000;
 
 pub fn key(given: Option<&OsStr>) -> Result<Key> {
     let Some(given) = given else {

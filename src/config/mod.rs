@@ -26,7 +26,7 @@ mod unnamed;
 mod values;
 
 pub use command::{CannotRun, cannot_run};
-pub use lock::{existing_key, holder, key, note, slots, token, ttl, wait_limit};
+pub use lock::{MOST_SLOTS, existing_key, holder, key, note, slots, token, ttl, wait_limit};
 pub use login::loose_password_file;
 pub use run::{RunConfig, Verbosity};
 pub use server::{DEFAULT_URL, nodes};

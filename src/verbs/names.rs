@@ -1,12 +1,17 @@
 //! The names of locks that a verb takes: exact ones, and patterns that are looked up in Redis.
 
+use crate::clock::BootTime;
+use crate::config::MOST_SLOTS;
 use crate::exit_status::UserError;
-use crate::lease::Key;
-use crate::lock::list;
+use crate::lease::{Key, Seen, SideKey};
+use crate::lock::{inspect, list};
 use crate::node::{Fault, Interrupt, Interrupted, Nodes};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
+
+/// How many slots to probe if the first is unused: a run starts at a random slot.
+pub(super) const LIKELY_SLOTS: u32 = 10;
 
 pub(super) struct Names {
     keys: BTreeSet<Key>,
@@ -51,7 +56,8 @@ pub(super) struct Matches<'a> {
     pub(super) unmatched: Option<&'a [u8]>,
 }
 
-/// Returns the exact keys together with the locks that match the patterns.
+/// Returns the exact keys together with the locks that match the patterns. Unless a single exact key was given, a lock
+/// with slots is returned with all of them.
 pub(super) fn find<'a>(
     nodes: &mut Nodes,
     names: &'a Names,
@@ -65,5 +71,41 @@ pub(super) fn find<'a>(
             Err(fault) => return Ok(Err(fault)),
         }
     }
+    let mut counted = BTreeSet::new();
+    for key in keys.clone().iter().filter(|_| names.may_be_several()) {
+        let lock = key.without_slot();
+        if counted.insert(lock.clone()) {
+            match count_slots(nodes, key, interrupt)? {
+                Ok(count) => keys.extend((1..=count).map(|number| lock.slot(number))),
+                Err(fault) => return Ok(Err(fault)),
+            }
+        }
+    }
     Ok(Ok(Matches { keys: keys.into_iter().collect(), unmatched }))
+}
+
+/// The number of slots of the lock that `key` belongs to, as recorded by a running or finished job.
+pub(super) fn count_slots(
+    nodes: &mut Nodes,
+    key: &Key,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Result<u32, Fault>, Interrupted> {
+    let mut last_held = 1;
+    for number in 1..=LIKELY_SLOTS {
+        let slot = if number == 1 { key.clone() } else { key.without_slot().slot(number) };
+        let found = match inspect(nodes, &slot, &[SideKey::Last], BootTime::NEVER, interrupt)? {
+            Ok(found) => found,
+            Err(fault) if fault.kind.is_temporary() => return Ok(Err(fault)),
+            // This user may not use slots.
+            Err(_) => break,
+        };
+        let mut running = None;
+        if let Seen::Run(holder) = Seen::parse(&found.busy.value) {
+            (running, last_held) = (holder.slots, number);
+        }
+        if let Some(count) = running.or(found.last.map(|last| last.holder.slots.unwrap_or(1))) {
+            return Ok(Ok(count.clamp(last_held, MOST_SLOTS)));
+        }
+    }
+    Ok(Ok(last_held))
 }

@@ -3,6 +3,7 @@
 //! It sets a stop flag in the lock's value. The holder sees the flag and signals its job. Each poll sets the flag
 //! again, since a failover or a restored node may have lost it.
 
+use super::names::count_slots;
 use super::signals::UntilSignal;
 use crate::cli::StopArgs;
 use crate::clock::BootTime;
@@ -60,6 +61,13 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
             })
         }
     });
+    let has_answered = matches!(outcome, Ok(Ending::Code(0 | 1)));
+    if has_answered
+        && key == key.without_slot()
+        && let Ok(Ok(count @ 2..)) = count_slots(&mut nodes, &key, &mut signals)
+    {
+        say(&format!("lock {key} has {count} slots, and this was the first; the next is {}", key.slot(2)));
+    }
     Ok(outcome.unwrap_or_else(|Interrupted| signals.ending()))
 }
 
@@ -79,7 +87,7 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
     let (fact, status) = match (found.kind.as_str(), Seen::parse(&found.busy.value)) {
         ("none", _) => (format!("lock {key} is free: no job holds it"), ExitStatus::Free),
         ("string", Seen::Run(holder)) if holder.program == "redlock-run acquire" => {
-            let release = messages::hint("free the lock with redlock-run release");
+            let release = messages::hint(&format!("to free the lock: redlock-run release --force {key}"));
             (
                 format!("{}: there is no job to end\n{release}", messages::held_by(key, &found.busy)),
                 ExitStatus::Free,

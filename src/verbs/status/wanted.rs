@@ -8,11 +8,9 @@ use crate::exit_status::UserError;
 use crate::lease::{Key, SideKey};
 use crate::lock::{inspect, list};
 use crate::node::{Fault, Never, Nodes};
+use crate::verbs::names::LIKELY_SLOTS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
-
-/// How many slots to probe if the first is unused: a run starts at a random slot.
-const LIKELY_SLOTS: u32 = 10;
 
 pub(super) enum Wanted {
     /// Exact keys and the value of `--slots`. Without it, the number that their runs recorded is used.
