@@ -66,8 +66,9 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
         write_executable(&nest.dir().join("deploy.sh"), "#!/bin/sh\nexec sleep 600\n", 0o755);
         nest.script("step", &line(file, marker));
         let run = Run::of("bash", ["-e", "step"]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
-        let mut step = run.resumable().spawn();
+        let mut step = run.env("GITHUB_RUN_NUMBER", "7").env("CI_PIPELINE_IID", "7").resumable().spawn();
         let job = nest.one("sleep");
+        assert!(server.redis.exists("deploy-production:newest"), "{file}");
         if to_the_group {
             let group = nix::unistd::Pid::from_raw(step.pid());
             nix::sys::signal::killpg(group, SIGTERM).expect("its group");

@@ -6,14 +6,15 @@ jobs:
     runs-on: ubuntu-latest
     env:
       REDLOCK_RUN_URL: ${{ secrets.REDIS_URL }}
-      # Shown to whoever waits for this run.
+      # Shown to runs that wait for this one.
       REDLOCK_RUN_NOTE: ${{ github.server_url }}/${{ github.repository }}/actions/runs/${{ github.run_id }}
     steps:
       - uses: actions/checkout@v4
-      # The program is one static file; `make tarball` packs it.
+      # The program is one static file; `make dist` packs it.
       - name: Get redlock-run
         run: |
           curl -fsS https://files.example.com/redlock-run-0.1.0-x86_64-linux.tar.gz |
             sudo tar -xz -C /usr/local/bin --strip-components=1 --wildcards '*/redlock-run'
       # exec: a cancelled job sends its signal to the shell alone. So it reaches redlock-run, and the lock is freed.
-      - run: exec redlock-run --wait 10m --key deploy-production -- ./deploy.sh
+      # --newest: this deployment is skipped if that of a later push has started.
+      - run: exec redlock-run --wait 10m --newest "$GITHUB_RUN_NUMBER" --key deploy-production -- ./deploy.sh

@@ -3,7 +3,8 @@ deploy:
   stage: deploy
   variables:
     REDLOCK_RUN_URL: $REDIS_URL
-    # Shown to whoever waits for this run.
+    # Shown to runs that wait for this one.
     REDLOCK_RUN_NOTE: $CI_JOB_URL
   script:
-    - redlock-run --wait 10m --key deploy-production -- ./deploy.sh
+    # --newest: this deployment is skipped if that of a later pipeline has started.
+    - redlock-run --wait 10m --newest "$CI_PIPELINE_IID" --key deploy-production -- ./deploy.sh

@@ -21,6 +21,6 @@ spec:
               env:
                 - name: REDLOCK_RUN_URL
                   value: redis://redis.example.com
-                # Shown beside the pod's name to whoever looks for the holder.
+                # redlock-run status shows this beside the pod's name.
                 - name: REDLOCK_RUN_NOTE
                   value: cluster-a
