@@ -7,8 +7,8 @@ use std::path::PathBuf;
 const EXAMPLES: &str = "\
 Examples:
   redlock-run --key deploy -- ./deploy.sh         wait for the lock, then run
-  redlock-run --once-per 1d -k backup -- backup   one run a night, on whichever host
-  redlock-run -n -E 0 -k report -- make report    skip silently when it runs elsewhere
+  redlock-run --once-per 1d -k backup -- backup   one run a night, on any host
+  redlock-run -n -E 0 -k report -- make report    skip if it runs elsewhere
   redlock-run status                              show holders and last results";
 
 const STATUSES: &str = "\
@@ -63,7 +63,7 @@ pub struct RunArgs {
         long,
         value_name = "TIME",
         visible_alias = "timeout",
-        long_help = "Wait at most this long for the lock; 0 is --nonblock. It does not limit the command: -- timeout 2h COMMAND does [default: for ever, but 10s for a Redis that never answered] [env: REDLOCK_RUN_WAIT]"
+        long_help = "Wait at most this long for the lock; 0 is --nonblock. It does not limit the command: -- timeout 2h COMMAND does [default: for ever, but 10s for a Redis that never answered; with --once-per, its TIME] [env: REDLOCK_RUN_WAIT]"
     )]
     pub wait: Option<OsString>,
 

@@ -31,7 +31,7 @@ pub enum Verb {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit status: 0 if all named locks are held, 1 if one is free, 76 if a key holds\nsomething else; 0 for a listing. With --failed, --overdue and --max-age: 0 if\nnothing is wrong, else 1. 69 and 77 as for a run."
+    after_help = "Exit status: 0 if all named locks are held, 1 if one is free, 76 if a key holds\nsomething else; 0 for a listing. With --failed, --overdue and --max-age: 0 if\nnothing is wrong, else 1. With --history: 1 if there is none.\n69 and 77 as for a run."
 )]
 pub struct StatusArgs {
     #[command(flatten)]
