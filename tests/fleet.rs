@@ -3,14 +3,14 @@
 //! `REDLOCK_TRIALS=50` makes it 50 fleets. Each has a seed of its own, which a failure names.
 
 use std::fs;
-use std::path::Path;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use nix::sys::signal::Signal::SIGKILL;
+use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::rng::Rng;
-use crate::support::{Nest, Run, Server, side_by_side, trials};
+use crate::support::wait::SOON;
+use crate::support::{Nest, Run, Server, side_by_side, trials, wait_until};
 
 const KEYS: [&str; 3] = ["prod-a", "prod-b", "report"];
 
@@ -62,7 +62,13 @@ fn live(seed: u32, paused: &str, ordered: bool) -> String {
                     .spawn()
             };
             match rng.number(0..10) {
-                0 => drop(run(Run::without_url(["stop", "-w", "5s", key])).finish()),
+                0 => {
+                    let endless = format!("echo $$; TAKES=600; {JOB}");
+                    let mut job = run(Run::without_url(["-q", "--ttl", "8s", "--key", key, "-c", &endless]));
+                    job.job();
+                    run(Run::without_url(["stop", "-w", "20s", key])).finish().any_output().expect_status(0);
+                    job.finish().any_output().expect_signal(SIGTERM);
+                }
                 1 | 2 => drop(run(Run::of("bash", ["-c", PAUSE])).finish()),
                 action => {
                     let newest = (step * 3 + number).to_string();
@@ -74,19 +80,17 @@ fn live(seed: u32, paused: &str, ordered: bool) -> String {
                         sleep(rng.length(Duration::ZERO..Duration::from_millis(100)));
                         job.signal(SIGKILL);
                     }
-                    drop(job.finish());
+                    let outcome = job.finish();
+                    outcome
+                        .check(!outcome.stderr_text().contains("redlock-run stop"), "no stop of another job");
                 }
             }
         }
     };
     scope(|scope| (1..4).for_each(|number| drop(scope.spawn(move || host(number)))));
-    let broken = found(nest.dir());
-    let left: Vec<_> = KEYS.into_iter().filter(|key| server.redis.exists(key)).collect();
-    if left.is_empty() { broken } else { format!("{broken}still locked: {left:?}") }
-}
-
-fn found(dir: &Path) -> String {
-    fs::read_to_string(dir.join("broken")).unwrap_or_default()
+    // The lock of a killed run lasts 3 s at most; that of a pause would last a minute.
+    wait_until("no lock is left", SOON, || KEYS.iter().all(|key| !server.redis.exists(key)));
+    fs::read_to_string(nest.dir().join("broken")).unwrap_or_default()
 }
 
 #[test]

@@ -97,7 +97,8 @@ fn an_endless_reply_costs_neither_time_nor_memory() {
         // which are never touched.
         let limits = "ulimit -t 8; ulimit -v 200000";
         let line = format!("{limits}; exec redlock-run -n --url '{}' --key {KEY} true", fake.url());
-        let outcome = Run::of("sh", ["-c", &line]).finish().within(Duration::from_secs(30));
+        // In a session of its own it shares the processors with all other tests together, not with each of them.
+        let outcome = Run::of("setsid", ["sh", "-c", &line]).finish().within(Duration::from_secs(30));
         outcome.check(!outcome.stderr_text().contains("held by"), "never busy");
         outcome.check(matches!(outcome.code(), Some(69 | 76)), "unavailable, or no Redis");
         let failed = outcome.stderr_text().starts_with("redlock-run: ");

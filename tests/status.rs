@@ -81,9 +81,10 @@ fn a_key_that_holds_something_else_is_76() {
 #[test]
 fn all_locks_are_found_among_many_other_keys() {
     let server = Server::start();
-    let keys = "for number = 1, 100000 do redis.call('SET', 'other-' .. number, number) end
-                for number = 1, 1000 do redis.call('SET', 'lock-' .. number .. ':fence', number) end";
-    server.redis.tell(&["EVAL", keys, "0"]);
+    // In parts: on a busy machine one script for all of them outlasts the client's timeout.
+    let keys = "for number = 1, 1000 do redis.call('SET', ARGV[1] .. number .. ARGV[2], number) end";
+    (0..100).for_each(|part| server.redis.tell(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
+    server.redis.tell(&["EVAL", keys, "0", "lock-", ":fence"]);
     let _run = holding(&server, &[]);
     let before = Instant::now();
     let outcome = status(&server, &[]);

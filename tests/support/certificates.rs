@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use tempfile::TempDir;
 
@@ -17,7 +18,7 @@ authority() {
 signed() {
     name=$1 subject=$2 days=$3
     shift 3
-    openssl req -newkey "$@" -nodes -keyout "$name.key" -out "$name.csr" -subj "/CN=$name"
+    openssl req -new "$@" -nodes -keyout "$name.key" -out "$name.csr" -subj "/CN=$name"
     echo "subjectAltName=$subject" >"$name.ext"
     openssl x509 -req -in "$name.csr" -CA ca.crt -CAkey ca.key -CAcreateserial -out "$name.crt" -days "$days" \
         -extfile "$name.ext"
@@ -25,12 +26,13 @@ signed() {
 set -e
 authority ca
 authority itself
-openssl req -x509 -newkey rsa:2048 -nodes -keyout plain.key -out plain.crt -days 30 -subj "/CN=127.0.0.1" \
+echo "$1" | tee plain.key rsa.key >rsa-made.key
+openssl req -x509 -key plain.key -out plain.crt -days 30 -subj "/CN=127.0.0.1" \
     -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=IP:127.0.0.1
-signed ecdsa IP:127.0.0.1,DNS:localhost 30 ec -pkeyopt ec_paramgen_curve:P-256
-signed rsa IP:127.0.0.1 30 rsa:2048
-signed elsewhere DNS:redis.example 30 ec -pkeyopt ec_paramgen_curve:P-256
-signed expired IP:127.0.0.1 -1 ec -pkeyopt ec_paramgen_curve:P-256
+signed ecdsa IP:127.0.0.1,DNS:localhost 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256
+signed rsa IP:127.0.0.1 30 -key rsa-made.key
+signed elsewhere DNS:redis.example 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256
+signed expired IP:127.0.0.1 -1 -newkey ec -pkeyopt ec_paramgen_curve:P-256
 "#;
 
 /// The files of a test.
@@ -39,9 +41,17 @@ pub(crate) struct Certificates(TempDir);
 impl Certificates {
     /// `None`: there is no openssl(1), which is said of `test`.
     pub(crate) fn make(test: &str) -> Option<Self> {
+        // Made once: it takes longer than all the rest.
+        static RSA_KEY: LazyLock<Vec<u8>> = LazyLock::new(|| {
+            Command::new("openssl").args(["genrsa", "2048"]).output().expect("openssl").stdout
+        });
         tools::find(test, "openssl")?;
         let dir = tempfile::tempdir().expect("a directory of the test's own");
-        let made = Command::new("sh").args(["-c", MAKE]).current_dir(dir.path()).output().expect("a shell");
+        let made = Command::new("sh")
+            .args(["-c", MAKE, "sh", &String::from_utf8_lossy(&RSA_KEY)])
+            .current_dir(dir.path())
+            .output()
+            .expect("a shell");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         Some(Self(dir))
     }

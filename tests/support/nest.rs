@@ -60,11 +60,11 @@ impl Nest {
 
     /// Every living process in it, the program's own included.
     pub(crate) fn processes(&self) -> Vec<Process> {
-        let is_inside = |process: &Process| {
-            let place = fs::read_link(format!("/proc/{}/cwd", process.pid));
+        let is_inside = |pid: i32| {
+            let place = fs::read_link(format!("/proc/{pid}/cwd"));
             place.is_ok_and(|place| place.starts_with(self.dir()))
         };
-        proc::all().into_iter().filter(|process| !process.is_dead() && is_inside(process)).collect()
+        proc::matching(is_inside).into_iter().filter(|process| !process.is_dead()).collect()
     }
 
     /// Every living process in it but the program's own.

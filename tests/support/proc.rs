@@ -86,7 +86,7 @@ impl Stat {
     /// after the last `)`; field 3 is the first one there.
     fn of(pid: i32) -> Option<Self> {
         let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
+        let fields: Vec<&str> = text.rsplit_once(')')?.1.split_ascii_whitespace().collect();
         let number = |field: usize| fields.get(field - 3)?.parse::<i64>().ok();
         let small = |field: usize| number(field).and_then(|value| i32::try_from(value).ok());
         Some(Self {
@@ -109,17 +109,26 @@ impl Stat {
 
 /// Every process there is.
 pub(crate) fn all() -> Vec<Process> {
+    matching(|_| true)
+}
+
+/// The processes whose pid passes `test`, before and after they are identified. Only their `stat` is parsed, which is slow.
+pub(crate) fn matching(test: impl Fn(i32) -> bool) -> Vec<Process> {
     let entries = fs::read_dir("/proc").expect("/proc");
     entries
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+        .filter(|pid| test(*pid))
         .filter_map(Process::find)
+        .filter(|process| test(process.pid))
         .collect()
 }
 
 /// The direct children of `pid`, zombies included.
 pub(crate) fn children(pid: i32) -> Vec<Process> {
-    let is_child = |process: &Process| process.stat().is_some_and(|stat| stat.ppid == pid);
-    all().into_iter().filter(is_child).collect()
+    let parent = |child| {
+        fs::read_to_string(file(child, "stat")).ok()?.rsplit_once(')')?.1.split(' ').nth(2)?.parse().ok()
+    };
+    matching(|child| parent(child) == Some(pid))
 }
 
 /// The children of `pid`, their children, and so on.
@@ -135,11 +144,18 @@ pub(crate) fn descendants(pid: i32) -> Vec<Process> {
 
 /// The living processes whose environment at their start held the entry `NAME=value`.
 pub(crate) fn with_environment(entry: &str) -> Vec<Process> {
-    let has_entry = |process: &Process| {
-        let environment = fs::read(file(process.pid, "environ")).unwrap_or_default();
-        environment.split(|byte| *byte == 0).any(|found| found == entry.as_bytes())
+    let has_entry = |pid| {
+        let environment = fs::read(file(pid, "environ")).unwrap_or_default();
+        let mut rest = environment.as_slice();
+        // By the standard library's search, which is optimised even where the tests are not.
+        let mut entries = std::iter::from_fn(|| {
+            let found = std::ffi::CStr::from_bytes_until_nul(rest).ok()?.to_bytes();
+            rest = &rest[found.len() + 1..];
+            Some(found)
+        });
+        entries.any(|found| found == entry.as_bytes())
     };
-    all().into_iter().filter(|process| !process.is_dead() && has_entry(process)).collect()
+    matching(has_entry).into_iter().filter(|process| !process.is_dead()).collect()
 }
 
 /// The program's name, at most 15 bytes of it.
