@@ -148,7 +148,7 @@ pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> St
     let difference =
         if tick_record.holder.program == program { "with other arguments" } else { "another command" };
     let (key_text, program) = (escape(key.as_bytes()), escape(program.as_bytes()));
-    let fact = format!("lock {key} was run for this tick by {theirs} ({holder}), {difference}");
+    let fact = format!("{holder} already ran {theirs} ({difference}) under lock {key} for this tick");
     let own = format!("redlock-run --once-per … -k OTHER -- redlock-run -k {key_text} -- {program}");
     let changed = "if you just edited this line, leave --once-per out to run it now";
     let text = format!(

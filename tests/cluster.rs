@@ -158,7 +158,7 @@ fn a_cut_off_replica_is_noticed_whatever_the_key_is_called() {
     run(&cluster, &key, &["-w", "20s"], "true").finish().expect_status(0);
     cluster.servers[3].pause();
     let outcome = run(&cluster, &key, &["-n"], "true").finish();
-    outcome.stderr_contains("no replica has confirmed").expect_status(69);
+    outcome.stderr_contains("has not confirmed the lock").expect_status(69);
 }
 
 #[test]

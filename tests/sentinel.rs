@@ -85,7 +85,7 @@ fn a_master_that_no_replica_follows_any_more_grants_nothing() {
         holder.finish().any_output().expect_status(79);
         assert!(job.is_dead());
         let outcome = run(&watched, &["-n"], "echo ran").finish();
-        outcome.stderr_contains("no replica has confirmed").expect_status(69);
+        outcome.stderr_contains("has not confirmed the lock").expect_status(69);
         watched.fail_over();
         run(&watched, &["-w", "20s"], "echo ran").finish().any_output().expect_status(0);
     }

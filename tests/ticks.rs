@@ -129,7 +129,7 @@ fn a_delay_ends_with_a_signal_and_belongs_to_a_tick() {
     assert_eq!(server.redis.calls("eval"), 0);
     splay(&["--splay", "1m"]).finish().stderr_contains("without --once-per").expect_status(78);
     let long = splay(&["--once-per", "1h", "--splay", "16m"]).finish();
-    long.stderr_contains("at most a quarter of the period, which is 15m").expect_status(78);
+    long.stderr_contains("at most 15m (a quarter of the period)").expect_status(78);
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn of_two_commands_under_one_key_one_runs_once_and_the_others_are_told() {
     assert_eq!(told.len(), 10);
     for outcome in told {
         outcome
-            .stderr_contains("redlock-run: lock 'job' was run for this tick by 'sh' (")
+            .stderr_contains("already ran 'sh' (")
             .stderr_contains("hint: give each crontab line a key of its own")
             .expect_status(78);
     }
@@ -313,7 +313,7 @@ fn the_line_typed_on_a_terminal_takes_no_tick_away() {
     sh(&server, &["--once-per", "1h"], "true").finish().expect_status(0);
     assert!(server.redis.exists("job:tick"));
     // A CI service has terminals with nobody at them.
-    assert!(bash.run(&format!("CI=true {line}")).contains("was run for this tick"));
+    assert!(bash.run(&format!("CI=true {line}")).contains("already ran"));
 }
 
 /// As in a container with `tty: true`: standard input is a terminal, and nobody types.

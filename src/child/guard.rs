@@ -16,8 +16,8 @@
 //! | its own | is orphaned (cron, `setsid`) | leaves the session |
 //! | the caller's | is orphaned or not, depending on the wrapper's parent | leaves the session, so as not to affect that |
 //!
-//! The guard leaves the session after the fork, because the job must stay in it, and before the job's exec. If it left
-//! later, a job that sent itself TSTP right away would stop and never be resumed.
+//! The guard leaves the session between the job's fork and its exec. If it left earlier, the job would be outside the
+//! session too. If it left later, a job that sent itself TSTP right away would stop and never be resumed.
 
 use super::end::EndReason;
 use super::launch::{Group, Plan};
@@ -190,12 +190,12 @@ fn start_job(plan: Plan, wrapper: &ToWrapper, ours: [i32; 3]) -> Result<Pid, Not
 /// Releases the guard's hold on the job, after leaving the session if needed (see the module documentation).
 fn let_run(plan: Plan, leader: Pid, leaves_session: bool) {
     if leaves_session {
-        // setsid() fails while a process group with our pid exists, and the job is still in it: move it first, then us.
+        // setsid() fails while a process group with our pid exists, so move the job out of that group, then ourselves.
         let _ = setpgid(leader, plan.first_group(leader));
         let _ = setpgid(Pid::from_raw(0), plan.wrapper_group);
         let _ = setsid();
     }
-    // It has had our name and group until now, so it may have been stopped with us.
+    // The job has shared our process name and group until now, so a SIGSTOP meant for us may have stopped it too.
     sys::send(leader.as_raw(), libc::SIGCONT);
     plan.shared.let_go(Hold::Guard);
 }

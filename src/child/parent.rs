@@ -64,9 +64,8 @@ impl Parent {
         }
     }
 
-    /// Kills the job's processes because the guard is late. Kills the guard too, but only once just the leader is left,
-    /// or if `guard_hangs`: the guard's death reparents its children to us, where they could be confused with unrelated
-    /// orphans.
+    /// Kills the job's processes because the guard is late. Kills the guard too if `guard_hangs`, or if only the leader
+    /// is left. Killing it earlier would reparent its children to us, where they could be confused with unrelated orphans.
     pub(super) fn replace_guard(&self, leader: i32, guard_hangs: bool) {
         let Self::Guard(guard) = self else { return };
         let tree = self.tree(leader);

@@ -60,7 +60,7 @@ impl Progress {
     /// Cancels the job if it has not started yet, and records why it ends.
     pub(super) fn note_guard_death(&mut self, shared: SharedState) {
         if matches!(self.phase, Phase::Starting | Phase::Running(_)) && shared.forbid_start() {
-            // If the guard had forked the job, that process has died before it was executed.
+            // If the guard had forked the job, that process died before its exec.
             self.phase = Phase::Failed(EndReason::NoGuard);
         }
         self.reason_at_adoption = Some(match self.phase {

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | exits, or dies of PIPE (`… \| head`) | nothing | |
 //! | dies of HUP, INT, QUIT or TERM | its group | the same, if only the leader has got it |
-//! | dies of any other signal: killed, crashed | its group | TERM, unless the group had to end before |
+//! | dies of any other signal: killed, crashed | its group | TERM, unless the group was already required to end |
 //!
 //! The group gets KILL if it has not ended within `--kill-after`. A daemon in its own session keeps running.
 

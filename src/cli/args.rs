@@ -84,7 +84,7 @@ pub struct RunArgs {
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "Delay between TERM and KILL when redlock-run itself ends the command; 0 sends both together. When a lease runs out, the delay is at most half of the TTL [default: min(5s, TTL/4)]. It also applies to processes that a stopped command leaves running [default: 10s]. A forwarded signal never starts this timer"
+        long_help = "Delay between TERM and KILL when redlock-run itself ends the command; 0 sends both together. When a lease runs out, the delay is at most half of the TTL [default: min(5s, TTL/4)]. It also applies to processes that a terminated command leaves running [default: 10s]. A forwarded signal never starts this timer"
     )]
     pub kill_after: Option<OsString>,
 
@@ -161,7 +161,7 @@ pub struct ServerArgs {
     pub user: Option<OsString>,
 
     /// File that holds the password
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, long_help = "File that holds the password; a final newline is dropped [env: REDLOCK_RUN_PASSWORD, then REDISCLI_AUTH, hold the password itself]")]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, long_help = "File that holds the password; a final newline is dropped [env: REDLOCK_RUN_PASSWORD, then REDISCLI_AUTH; these hold the password itself]")]
     pub password_file: Option<PathBuf>,
 
     /// Treat the addresses as Sentinels, and ask them for this master

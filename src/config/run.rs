@@ -162,7 +162,7 @@ fn splay(args: &RunArgs, once_per: Option<Period>) -> Result<Duration> {
     }
     match once_per {
         Some(period) if splay > period.length() / 4 => Err(contradiction(format!(
-            "--splay: at most a quarter of the period, which is {}",
+            "--splay: at most {} (a quarter of the period)",
             show(period.length() / 4)
         ))
         .hint("a later run would belong to the next tick")),

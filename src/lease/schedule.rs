@@ -78,7 +78,7 @@ impl Schedule {
     }
 
     /// When the next tick begins, judging by the times of the day (or hour) at which pauses have often begun or ended. A line
-    /// such as `0 8,12,18 * * *` has no phase, so this keeps a late run from taking its next tick away.
+    /// such as `0 8,12,18 * * *` has uneven gaps, so without this a late run could cause the next tick to be skipped.
     fn next_usual_tick(&self, period: Period, requested_at: u64) -> Option<u64> {
         let cycle = [HOUR, DAY].into_iter().find(|cycle| period.length().as_secs() < *cycle)? * 1000;
         let apart = millis(period.apart());
@@ -87,7 +87,8 @@ impl Schedule {
         let recurs = |end: &u64| {
             ends().any(|other| other > end + apart && since(*end, other + apart / 8, cycle) <= apart / 4)
         };
-        // A usual time shortly before or after the request is this run's own tick: clocks differ, and summer time begins.
+        // A usual time shortly before or after the request is this run's own tick, shifted by a clock difference or by
+        // daylight saving time.
         let from = requested_at.saturating_sub(apart / 2);
         let next = from + ends().filter(recurs).map(|end| since(from, end, cycle)).min()?;
         (next > requested_at + apart * 5 / 4).then(|| next - apart)

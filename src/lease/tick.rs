@@ -15,7 +15,7 @@ use std::time::Duration;
 /// covers daylight saving time, which moves a tick by an hour.
 const APART: (u32, Duration, Duration) = (4, Duration::from_secs(30), Duration::from_secs(90 * 60));
 
-/// Two runs *fit* if they are whole periods apart, give or take the period (at most a day) divided by this.
+/// Two runs *fit* if they are whole periods apart, give or take `period / FITS`. Here the period is capped at a day.
 const FITS: u64 = 64;
 
 /// Schedules with a longer period still fire at the same time of day.
@@ -48,7 +48,7 @@ impl Period {
     /// | this run came | then the next tick begins |
     /// |---|---|
     /// | with no previous tick, perhaps started by hand | soon: only runs that come within [`Self::apart`] are skipped |
-    /// | whole periods after the last run, or when the schedule says | one period after this run |
+    /// | whole periods after the last run, or when the schedule says | one period after this run, less [`Self::apart`] |
     /// | at another time | when the schedule says; if that is not known, three quarters of a period after this run |
     pub(super) fn tick(self, requested_at: u64, before: Option<&Tick>) -> Tick {
         let [period, apart, day] = [self.0, self.apart(), DAY].map(millis);
@@ -77,8 +77,9 @@ impl Period {
         }
     }
 
-    /// Below a day this takes repeated fits: one gap of `0 8,12,18 * * *` can fit by chance, but not two in a row. A daily
-    /// line always runs at the same time, so one fit is enough.
+    /// Whether `tick.phase` can be trusted. A period shorter than a day needs repeated fits (see [`FITS`]): one gap of
+    /// `0 8,12,18 * * *` can fit by chance, but not two in a row. A daily line always runs at the same time, so one fit
+    /// is enough.
     pub(super) fn knows_phase(self, tick: &Tick) -> bool {
         tick.steady >= if self.0 < DAY { 3 } else { 1 }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
-/// A random UUID, new for each **attempt** to acquire. With one token for all attempts a release
+/// A random UUID, new for each **attempt** to acquire. If all attempts shared one token, a release
 /// that arrives late, meant for an attempt whose reply was lost, would delete the lock that a later
 /// attempt won.
 #[derive(Clone, Copy, PartialEq, Eq)]

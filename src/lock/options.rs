@@ -34,7 +34,7 @@ impl LockOptions {
 pub enum WaitLimit {
     Once,
     Limit(Duration),
-    /// No limit, except that Redis must send its first reply within 10 s.
+    /// No limit, except that Redis must first reply within 10 s (with `--once-per`: one period, at most 5 minutes).
     Forever,
 }
 
@@ -63,7 +63,7 @@ pub enum NotAcquired {
     Outdated(Box<Newest>),
     /// Redis was unavailable until the wait limit, or the error is permanent.
     Fault(Fault),
-    /// The caller's interrupt came first. Nothing of ours is left in Redis.
+    /// The caller's interrupt came first. The attempt was undone if Redis could be reached; otherwise its key expires.
     Interrupted,
 }
 

@@ -190,7 +190,7 @@ struct RenewerThread {
     held: Held,
     goes_on: bool,
     publish: OnExtended,
-    /// Indexes of the nodes that last replied "not yours". They count as no votes until the lock is restored on them.
+    /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
     forgotten: Vec<usize>,
     stop: Stop,
     events: EventSender,
@@ -199,7 +199,7 @@ struct RenewerThread {
 enum Extended {
     /// A majority has extended it.
     Yes,
-    /// A majority says that the lock is not ours.
+    /// So many nodes say "not yours" that we cannot have a majority.
     Lost,
     /// Too few nodes gave a definite answer.
     Unknown(Fault),
@@ -293,7 +293,7 @@ impl RenewerThread {
                 self.options.timing.lease(ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER));
             (self.publish)(self.held.lease);
             self.events.send(LeaseEvent::Extended(self.held.lease));
-            // The lease is extended. Wait for the other nodes to learn where the lock must be restored.
+            // The lease is extended. Wait for the remaining replies, which show where the lock must be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
         let standing = votes(&round.answers, |index, answer| {

@@ -1,6 +1,6 @@
 //! Classifies error replies.
 //!
-//! Only this file parses error texts. That is necessary because most errors have the generic code `ERR`.
+//! This file (and `rights`, for two hints) matches on error texts, because most errors have the generic code `ERR`.
 
 use super::fault::{Denied, Fault, FaultKind};
 use crate::escape::escape;

@@ -136,7 +136,7 @@ impl Fault {
 
     /// The replicas have not confirmed the lock, so a failover could lose it.
     pub(super) fn unconfirmed() -> Self {
-        let text = "no replica has confirmed the lock in time, and one may become the master";
+        let text = "a replica that may become the master has not confirmed the lock in time";
         Self { maybe_done: true, ..Self::new(FaultKind::CannotServe, text) }
     }
 

@@ -39,8 +39,8 @@ impl Sentinels {
     }
 
     /// Counts the replicas. Those that most Sentinels would not promote need not confirm a lock, but only while the
-    /// Sentinels can reach the master. Otherwise master and replicas may be cut off together, and a replica may be
-    /// promoted on their side of the partition.
+    /// Sentinels can reach the master. Otherwise master and replicas may be cut off from the Sentinels together, and a
+    /// replica that seems to be down may still be promoted.
     fn replicas(&self, nodes: &mut Nodes) -> Result<Replicas, Fault> {
         let replicas = ask(nodes, &["REPLICAS", &self.master], parse, count_replicas)?;
         let is_reachable = |reply| Ok(silence(&parse(reply)?) <= SILENT_MASTER);

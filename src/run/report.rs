@@ -197,7 +197,7 @@ impl<'a> RunReport<'a> {
     pub(crate) fn tell_left_behind(&self, count: usize) {
         if count > 0 {
             let processes = if count == 1 { "1 process".to_owned() } else { format!("{count} processes") };
-            say(&format!("{} left {processes} behind, which live on without the lock", self.program()));
+            say(&format!("{} left {processes} behind, running without the lock", self.program()));
         }
     }
 

@@ -76,7 +76,7 @@ fn unconfirmed(left: &[Key], token: Token, fault: Fault, default_url: bool) -> E
     let stays = if fault.maybe_done { "may stay" } else { "stays" };
     let others = if left.len() > 1 { format!(", as may {} more", left.len() - 1) } else { String::new() };
     let text = format!("{}; lock {} {stays} until {}{others}", fault.text, left[0], messages::end_of(token));
-    let again = "run this again once Redis answers; 79 then means that the lock has been released";
+    let again = "run this again once Redis answers; if it then exits with 79, the lock was already released";
     let hint = fault.hint.clone().or_else(|| Some(again.to_owned()));
     messages::gave_up(&Fault { text, hint, ..fault }, default_url)
 }

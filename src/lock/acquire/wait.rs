@@ -14,7 +14,7 @@ const FIRST_REPORT: Duration = Duration::from_millis(400);
 /// Added to the timeout of BLPOP: Redis ends it up to 100 ms late, and the reply takes time to arrive.
 const LATE: Duration = Duration::from_millis(250);
 
-/// Maximum pause between attempts without a wake-up: (while the total wait is below this, the pause).
+/// Pairs of `(until, cap)`: while the total wait is below `until`, we retry after `cap` even without a wake-up.
 const CAPS: [(Duration, Duration); 2] =
     [(Duration::from_secs(10), Duration::from_secs(1)), (Duration::from_secs(30), Duration::from_secs(2))];
 

@@ -144,7 +144,7 @@ impl Connection {
         }
         if outgoing.effect == Effect::Frees {
             // Send the release on the abandoned connections, where it cannot overtake the requests that may set the
-            // key. They may be dead, so it is also sent on the new connection, and only that reply is read.
+            // key. Those connections may be dead, so send it on the new one too, and read only that reply.
             for mut stream in self.given_up.drain(..) {
                 stream.queue(&outgoing.bytes);
                 stream.flush();
@@ -197,7 +197,7 @@ impl Connection {
         }
     }
 
-    /// Makes the next renewal subscribe, unless the server has only ever hung up on that.
+    /// Makes the next renewal subscribe, unless subscribing was tried on this node and has never worked.
     pub(super) fn listen(&mut self) {
         self.wants_to_listen |= self.has_listened != Some(false);
         self.has_listened.get_or_insert(false);

@@ -157,7 +157,7 @@ fn fault_of_handshake(error: &Error) -> Fault {
             ("its certificate has expired".to_owned(), "it needs a new one; also compare the clocks")
         }
         Error::InvalidCertificate(Certificate::NotValidYet | Certificate::NotValidYetContext { .. }) => {
-            ("its certificate is not valid yet".to_owned(), "compare this host's clock")
+            ("its certificate is not valid yet".to_owned(), "check this host's clock")
         }
         Error::InvalidCertificate(_) => (
             format!("its certificate cannot be used ({error})"),

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub struct AwaitRelease<'a> {
     /// The lock, or all slots of `--slots`.
     pub slots: &'a [Key],
-    /// Redis answers after this time at the latest. Less than 10 ms count as 10 ms.
+    /// The timeout of BLPOP, raised to at least 10 ms. Redis may answer up to 100 ms after it.
     pub longest: Duration,
 }
 

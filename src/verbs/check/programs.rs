@@ -33,7 +33,7 @@ fn what_cron_finds() -> String {
     let found = OF_CRON.iter().map(|folder| Path::new(folder).join("redlock-run")).find(|path| path.exists());
     found.map_or_else(
         || {
-            "cron looks in /usr/bin and /bin, and finds neither: use the full path in the crontab, and remove one version"
+            "neither version is in cron's PATH (/usr/bin:/bin): use the full path in the crontab, and remove one version"
                 .to_owned()
         },
         |found| format!("cron finds {}: remove one of them", found.display()),

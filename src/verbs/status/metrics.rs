@@ -29,10 +29,10 @@ const GAUGES: [Gauge; 6] = [
     }),
     (
         "last_run_exit_status",
-        "How its last run ended: 0 well, 128+N by signal N, 79 the lock was lost, 137 redlock-run was killed.",
+        "How its last run ended: 0 success, 128+N signal N, 79 the lock was lost, 137 redlock-run was killed.",
         |lock| exit_status(&lock.last_run.as_ref()?.record.end).map(f64::from),
     ),
-    ("last_success_timestamp_seconds", "When its last run that went well ended.", |lock| {
+    ("last_success_timestamp_seconds", "When its last successful run ended.", |lock| {
         seconds(lock.last_success?)
     }),
 ];
