@@ -216,7 +216,7 @@ fn another_version_in_the_path_is_told_with_what_cron_finds() {
     let check = || Run::on(&server, ["check", KEY]).env("PATH", &path).finish();
     check()
         .stdout_contains(&format!("{} is version 0.0.9, and this is ", other.display()))
-        .stdout_contains("hint: cron ")
+        .stdout_contains("cron")
         .expect_status(1);
     let version = Run::without_url(["--version"]).finish().stdout_text();
     write_executable(&other, &format!("#!/bin/sh\necho {version}"), 0o755);

@@ -96,6 +96,10 @@ fn a_tick_is_overdue_when_no_host_has_begun_it_a_quarter_of_its_period_late() {
     let both = overdue(&["--failed"]);
     both.stdout_contains("job: last run exit 3, ").stdout_contains("; was due ").expect_status(1);
 
+    Run::on(&server, ["acquire", "--ttl", "1h", KEY]).finish().any_output().expect_status(0);
+    overdue(&[]).stdout_contains("; paused for ").expect_status(1);
+    server.redis.tell(&["DEL", KEY]);
+
     // Under way, unless it hangs.
     let mut run = holding(&server, &["--ttl", "1h"]);
     overdue(&[]).expect_status(0);

@@ -38,7 +38,7 @@ fn a_lock_that_is_deleted_or_taken_ends_its_job_at_once() {
 }
 
 /// Ends jobs with `stop`, and others by deleting their locks, and prints how soon they get TERM. Each run listens at `nodes`
-/// of the `servers`. To measure: `REDLOCK_TRIALS=50 make test-built ARGS='-- term_comes --nocapture --test-threads 1'`.
+/// of the `servers`. To measure: `REDLOCK_TRIALS=50 make test-built ARGS='term_comes --nocapture --test-threads 1'`.
 fn time_term(servers: &[Server], nodes: u64, urls: &str, options: &[&str]) {
     let job = "trap 'echo $EPOCHREALTIME; exit 0' TERM; echo $$; sleep 600 & wait";
     let run = |words: [&[&str]; 3]| Run::without_url(words.concat()).env("REDLOCK_RUN_URL", urls);

@@ -136,6 +136,7 @@ fn a_refused_request_is_not_reported_as_sent() {
 fn where_no_job_holds_the_lock_the_status_says_so() {
     let server = Server::start();
     stop(&server, &[KEY]).stderr_contains("lock 'job' is free").expect_status(1);
+    stop(&server, &["j*"]).stderr_contains("not a pattern").expect_status(64);
     Run::on(&server, ["acquire", "--ttl", "1h", KEY]).finish().any_output().expect_status(0);
     stop(&server, &[KEY]).stderr_contains("there is no job to end").expect_status(1);
     assert!(server.redis.exists(KEY));

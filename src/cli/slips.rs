@@ -88,8 +88,11 @@ pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserEr
     }
     let verb = match first {
         "list" | "ls" | "locks" | "show" | "stat" | "stats" | "stauts" | "satus" | "statsu" => "status",
-        "lock" | "aquire" | "accquire" => "acquire",
-        "unlock" | "relase" | "realease" | "free" => "release",
+        "history" => "status --history",
+        "metrics" => "status --metrics",
+        "kill" | "cancel" | "abort" => "stop",
+        "pause" | "lock" | "aquire" | "accquire" => "acquire",
+        "resume" | "unlock" | "relase" | "realease" | "free" => "release",
         _ => return None,
     };
     Some(usage(format!("unknown verb '{first}'")).hint(format!("did you mean redlock-run {verb}?")))

@@ -86,6 +86,9 @@ impl Holder {
         }
     }
 
+    /// The `program` of a lock that `acquire` has taken: no job runs under it.
+    pub const ACQUIRE: &str = "redlock-run acquire";
+
     pub fn host(&self) -> &str {
         self.holder.rsplit_once('@').map_or("", |(_, host)| host)
     }

@@ -7,7 +7,7 @@ use crate::cli::AcquireArgs;
 use crate::config;
 use crate::escape::quote;
 use crate::exit_status::{Ending, ExitStatus, usage};
-use crate::lease::{OuterRuns, Timing, Token};
+use crate::lease::{Holder, OuterRuns, Timing, Token};
 use crate::lock::{LockOptions, NotAcquired, WaitLimit, acquire_all, give_back};
 use crate::messages;
 use crate::stderr::say;
@@ -39,7 +39,7 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
         slots: Vec::new(),
         first_slot: 0,
         timing: Timing::new(ttl, None),
-        holder: config::holder("redlock-run acquire", note.as_deref()),
+        holder: config::holder(Holder::ACQUIRE, note.as_deref()),
         outer_runs: OuterRuns::default(),
         once_per: None,
         newest: None,

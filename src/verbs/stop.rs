@@ -85,8 +85,15 @@ fn inspect_lock(
 /// Returns the token and holder of the lock. If no job holds it, prints why and returns the exit status.
 fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
     let (fact, status) = match (found.kind.as_str(), Seen::parse(&found.busy.value)) {
+        ("none", _) if key.as_bytes().contains(&b'*') => {
+            let hint = messages::hint(&format!("redlock-run status {key} lists the names"));
+            (format!("stop takes the exact name of one lock, not a pattern\n{hint}"), ExitStatus::Usage)
+        }
+        ("none", _) if found.last.is_none() => {
+            (format!("lock {key} is free, and no run of it is known"), ExitStatus::Free)
+        }
         ("none", _) => (format!("lock {key} is free: no job holds it"), ExitStatus::Free),
-        ("string", Seen::Run(holder)) if holder.program == "redlock-run acquire" => {
+        ("string", Seen::Run(holder)) if holder.program == Holder::ACQUIRE => {
             let release = messages::hint(&format!("to free the lock: redlock-run release --force {key}"));
             (
                 format!("{}: there is no job to end\n{release}", messages::held_by(key, &found.busy)),

@@ -4,7 +4,7 @@ use super::state::{Lock, State, whole_millis};
 use super::words::{last, when};
 use crate::duration::show;
 use crate::escape::escape;
-use crate::lease::moment;
+use crate::lease::{Holder, moment};
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
@@ -73,12 +73,15 @@ fn overdue(lock: &State, is_named: bool, now: SystemTime) -> Option<String> {
     let due = moment(tick_record.schedule.due(period, tick_record.tick.requested_at, whole_millis(began)));
     let is_late = now.duration_since(due).is_ok_and(|late| late > period.apart());
     let held_for = Duration::from_millis(lock.held_for_ms.unwrap_or_default());
-    let is_running = lock.holder.is_some() && held_for <= period.length() + period.apart();
+    let has_job = lock.holder.as_ref().is_some_and(|holder| holder.program != Holder::ACQUIRE);
+    let is_running = has_job && held_for <= period.length() + period.apart();
     (is_late && !is_running).then(|| format!("was due {}", when(due)))
 }
 
 /// `running for 5m12s by ci@runner-7 (pid 4211, deploy.sh)`, which helps to spot a hung job.
 fn running(slot: &State) -> Option<String> {
     let since = Duration::from_millis(slot.held_for_ms?);
-    slot.holder.as_ref().map(|holder| format!("running for {} by {}", show(since), holder.describe()))
+    let holder = slot.holder.as_ref()?;
+    let state = if holder.program == Holder::ACQUIRE { "paused" } else { "running" };
+    Some(format!("{state} for {} by {}", show(since), holder.describe()))
 }
