@@ -81,7 +81,7 @@ fn an_older_run_steps_aside_with_0_and_says_for_whom() {
     outcome
         .stderr_contains("nothing to do: ")
         .stderr_contains("started a newer run (7) of 'job'")
-        .stderr_contains("  hint: for a roll-back leave --newest out\n")
+        .stderr_contains("  hint: for a roll-back leave --newest out; for smaller numbers from now on, delete KEY:newest\n")
         .expect_status(0);
     sh(&server, &[], "echo back").finish().stdout("back\n").expect_status(0);
     run("6", &["-q"]).expect_status(0);

@@ -106,6 +106,7 @@ fn the_run_of_a_further_slot_has_a_name_of_its_own() {
     wait_until("one has ended", SOON, || runs.iter_mut().any(|run| run.status().is_some()));
     assert!(server.redis.exists(KEY) && !server.redis.exists("job:slot:2"));
     assert!(runs.iter_mut().any(|run| run.status().is_none()));
+    assert!(runs.iter().any(|run| run.stderr_so_far().contains("redlock-run stop 'job:slot:2'")));
     stop(&server, &[KEY]).stderr_contains("has 2 slots").expect_status(0);
 }
 

@@ -41,7 +41,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
-/// Milliseconds that acquiring a free lock normally takes at most. After that, the guard assumes a long wait.
+/// A free lock is normally acquired within this many milliseconds. After that, the guard assumes a long wait.
 const AT_ONCE: u8 = 20;
 
 /// The interval at which SIGCONT to the wrapper is repeated.
@@ -203,7 +203,7 @@ fn let_run(plan: Plan, leader: Pid, leaves_session: bool) {
 /// Resumes the wrapper if it stopped along with the job and only the job was resumed. Returns when to call it again: the
 /// wrapper may not have stopped yet, and would then miss this SIGCONT.
 fn continue_wrapper(shared: SharedState, leader: i32, wrapper: Pid) -> BootTime {
-    // If the job was resumed only to end it with its lease, the wrapper stays stopped until the shell's `fg`.
+    // If the lease is over and the job was resumed only so that it can exit, the wrapper stays stopped until `fg`.
     if !shared.follows_stop() || shared.must_end() == MustEnd::Tree || Process::is_stopped(leader) {
         return BootTime::NEVER;
     }

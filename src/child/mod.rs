@@ -19,7 +19,7 @@
 //! | what fails | who ends the job |
 //! |---|---|
 //! | the wrapper dies | the guard, which then releases the lock |
-//! | the guard dies | the kernel kills the leader (`PR_SET_PDEATHSIG`); the wrapper gets the rest as its children, and ends it |
+//! | the guard dies | the kernel kills the leader (`PR_SET_PDEATHSIG`); the wrapper adopts and kills the other processes |
 //! | the guard hangs at the deadline | the wrapper kills all that is below the guard, then the guard |
 //! | there is no guard (`--no-guard`) | the wrapper |
 //!

@@ -31,8 +31,7 @@ const KILL_PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::fr
 /// Initial and maximum polling interval while the group is cleaning up.
 const LOOK_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));
 
-/// How long the guards of runs inside the job may take to release their own locks, when the job is killed before its lease
-/// ends.
+/// If the job is killed before its lease ends, the guards of nested runs get this long to release their own locks.
 const FOR_GUARDS: Duration = Duration::from_secs(2);
 
 pub(super) struct Shutdown {

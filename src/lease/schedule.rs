@@ -87,7 +87,7 @@ impl Schedule {
         let recurs = |end: &u64| {
             ends().any(|other| other > end + apart && since(*end, other + apart / 8, cycle) <= apart / 4)
         };
-        // A usual time shortly before or after the request is this run's own tick, shifted by a clock difference or by
+        // If one of these times is close to `requested_at`, it is this run's own tick, shifted by a clock difference or by
         // daylight saving time.
         let from = requested_at.saturating_sub(apart / 2);
         let next = from + ends().filter(recurs).map(|end| since(from, end, cycle)).min()?;

@@ -237,7 +237,7 @@ impl RenewerThread {
             // Exit if the mutex is poisoned or `stop` has taken the nodes.
             let Ok(mut nodes) = nodes.lock() else { return };
             let Some(nodes) = nodes.as_mut() else { return };
-            // Not in a retry: the subscription may be the reason for the failure.
+            // Do not subscribe on a retry: subscribing may have caused the failure.
             if failed == 0 {
                 nodes.listen();
             }

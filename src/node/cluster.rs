@@ -17,7 +17,7 @@ pub(super) struct Replicas {
     pub(super) needed: usize,
     /// How many must confirm a lock while the Sentinels, which choose the next master, are unreachable.
     pub(super) needed_cut_off: usize,
-    /// All, also those that are down and may be back by the next request.
+    /// The total, including replicas that are down: they may be back by the next request.
     pub(super) known: usize,
 }
 

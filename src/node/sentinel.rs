@@ -38,7 +38,7 @@ impl Sentinels {
         resolve(&host, port).map(|place| Place { replicas, ..place })
     }
 
-    /// Counts the replicas. Those that most Sentinels would not promote need not confirm a lock, but only while the
+    /// Counts the replicas. A replica is exempt from confirming locks if most Sentinels would not promote it and the
     /// Sentinels can reach the master. Otherwise master and replicas may be cut off from the Sentinels together, and a
     /// replica that seems to be down may still be promoted.
     fn replicas(&self, nodes: &mut Nodes) -> Result<Replicas, Fault> {

@@ -141,7 +141,7 @@ fn under_lock(
                 }
                 renewer.events().for_each(|news| report.handle(news));
                 if report.is_to_stop() && job.stop(config.signal) {
-                    report.tell_stopped();
+                    report.tell_stopped(held.slot);
                 }
                 if report.lost && config.stops_on_loss {
                     job.lose(options.timing.grace());
@@ -152,7 +152,7 @@ fn under_lock(
     if config.verbosity == Verbosity::Verbose && end.reason == EndReason::Itself {
         report.tell_left_behind(job.left_behind());
     }
-    // All processes that had to end have ended. The guard ends while the lock is released.
+    // All processes that had to end have ended. Let the guard exit while we release the lock.
     job.dismiss_guard();
     let nodes = renewer.stop();
     renewer.events().for_each(|news| report.handle(news));

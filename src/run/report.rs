@@ -56,9 +56,9 @@ impl<'a> RunReport<'a> {
     }
 
     /// Records and reports that the stop signal was sent.
-    pub(crate) fn tell_stopped(&mut self) {
+    pub(crate) fn tell_stopped(&mut self, slot: usize) {
         self.stop_signal_sent = true;
-        let (program, key) = (self.program(), self.config.options.key());
+        let (program, key) = (self.program(), &self.config.options.slots[slot]);
         say(&format!("asked {program} to end, as requested by redlock-run stop {key}"));
     }
 

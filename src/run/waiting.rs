@@ -268,7 +268,8 @@ fn tell_outdated(config: &RunConfig, newest: &Newest) -> Ending {
         let holder = escape(newest.holder.holder.as_bytes());
         let ago = newest.holder.held_for(SystemTime::now()).map(|ago| format!(" {} ago", show(ago)));
         let (number, key, ago) = (newest.number, config.options.key(), ago.unwrap_or_default());
-        let hint = hint("for a roll-back leave --newest out");
+        let hint =
+            hint("for a roll-back leave --newest out; for smaller numbers from now on, delete KEY:newest");
         say(&format!("nothing to do: {holder} started a newer run ({number}) of {key}{ago}\n{hint}"));
     }
     ExitStatus::Success.into()

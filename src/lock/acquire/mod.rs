@@ -30,7 +30,7 @@ const SHORTEST_TRY: Duration = Duration::from_millis(100);
 /// Timeout of the clean-up after giving up. Requests sent by then reach Redis even if we do not wait for the reply.
 const CLEANUP_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// After a split vote, each run retries after a random delay between zero and this plus three round trips. The range
+/// After a split vote, each run retries after a random delay of up to `SPLIT_DELAY` + 3 round trips. The range
 /// starts at zero so that the first run can get all nodes before the next one retries.
 const SPLIT_DELAY: Duration = Duration::from_millis(10);
 
@@ -58,7 +58,7 @@ pub struct Acquisition<'a> {
     sent_at: BootTime,
     /// The current attempt may have set the key on some node.
     may_hold: bool,
-    /// Earlier attempts whose undo not all nodes have confirmed.
+    /// Earlier attempts that we undid without getting a confirmation from every node.
     unconfirmed: Vec<LockValue>,
     /// The attempt may take a free lock. If false, it may only join an outer run.
     may_take: bool,

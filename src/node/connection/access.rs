@@ -28,8 +28,8 @@ impl Access {
     }
 }
 
-/// How long after the last success a rejected password counts as temporary. A rotated password often reaches our file
-/// up to a minute after the server.
+/// For this long after the last success, a failed login counts as a temporary fault. When a password is rotated, our
+/// file is often updated up to a minute later than the server.
 const FILE_IS_LATE: Duration = Duration::from_secs(120);
 
 /// The most recently loaded [`Access`] of one node.

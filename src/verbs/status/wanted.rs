@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
 
 pub(super) enum Wanted {
-    /// Exact keys and the value of `--slots`. Without it, the number that their runs recorded is used.
+    /// Exact keys and the value of `--slots`. Without `--slots`, each lock's recorded slot count is used.
     Keys(Vec<Key>, Option<u32>),
     /// All locks that match one of these patterns.
     Patterns(Vec<Vec<u8>>),
