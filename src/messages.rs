@@ -4,22 +4,19 @@ use crate::config::{CannotRun, DEFAULT_URL, SETTINGS_FILE};
 use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Key, Period, RunEnd, Seen, TickRecord, Token};
+use crate::lease::{Holder, Key, Period, RunEnd, TickRecord, Token};
 use crate::node::{Busy, Fault, FaultKind};
 use crate::stderr::{self, reason};
 use chrono::{DateTime, Local};
 use std::time::{Duration, SystemTime};
 
 pub fn holder(busy: &Busy) -> String {
-    match Seen::parse(&busy.value) {
-        Seen::Run(holder) => holder.describe(),
-        Seen::Foreign => "another tool".to_owned(),
-    }
+    Holder::parse(&busy.value).map_or_else(|| "another tool".to_owned(), |holder| holder.describe())
 }
 
 /// Describes a busy lock: its holder, how long it has been held, and the note.
 pub fn held_by(key: &Key, busy: &Busy) -> String {
-    let Seen::Run(run) = Seen::parse(&busy.value) else {
+    let Some(run) = Holder::parse(&busy.value) else {
         return format!("lock {key} is held by another tool");
     };
     let since = run.held_for(SystemTime::now()).map(|since| format!(" for {}", show(since)));

@@ -49,12 +49,6 @@ pub(super) enum MustEnd {
     Tree = 2,
 }
 
-impl MustEnd {
-    pub(super) fn from(number: u32) -> Self {
-        [Self::Leader, Self::Group, Self::Tree][number.min(2) as usize]
-    }
-}
-
 /// A reference to the memory: copies share it.
 #[derive(Clone, Copy)]
 pub struct SharedState {
@@ -197,6 +191,6 @@ impl SharedState {
     }
 
     pub(super) fn must_end(self) -> MustEnd {
-        MustEnd::from(self.fields.must_end.load(SeqCst))
+        [MustEnd::Leader, MustEnd::Group, MustEnd::Tree][self.fields.must_end.load(SeqCst).min(2) as usize]
     }
 }

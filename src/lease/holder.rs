@@ -89,6 +89,11 @@ impl Holder {
     /// The `program` of a lock that `acquire` has taken: no job runs under it.
     pub const ACQUIRE: &str = "redlock-run acquire";
 
+    /// Parses the first KiB of the value of a lock. `None`: it is another tool's.
+    pub fn parse(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice::<Value>(value).ok().map(|value| value.holder)
+    }
+
     pub fn host(&self) -> &str {
         self.holder.rsplit_once('@').map_or("", |(_, host)| host)
     }
@@ -127,29 +132,10 @@ impl LockValue {
     }
 }
 
-/// What the value at a key tells about its owner.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
-    /// A run of this program.
-    Run(Holder),
-    /// Another tool: its value is no JSON of ours.
-    Foreign,
-}
-
 /// The token of the run that took the lock.
 pub fn holders_token(value: &[u8]) -> Option<Token> {
     let value = serde_json::from_slice::<Value>(value).ok()?;
     Token::parse(value.token.split(' ').next()?)
-}
-
-impl Seen {
-    /// Parses the first KiB of the value of a lock.
-    pub fn parse(value: &[u8]) -> Self {
-        match serde_json::from_slice::<Value>(value) {
-            Ok(value) => Self::Run(value.holder),
-            Err(_) => Self::Foreign,
-        }
-    }
 }
 
 /// At most `longest` characters. Control characters become `?`: JSON would make six bytes of each.
@@ -160,7 +146,7 @@ fn cut(text: &str, longest: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Holder, LONGEST_VALUE, Seen};
+    use super::{Holder, LONGEST_VALUE};
     use std::time::{Duration, SystemTime};
 
     fn holder(note: Option<&str>) -> Holder {
@@ -195,12 +181,12 @@ mod tests {
     #[test]
     fn a_value_is_read_back_and_a_foreign_one_recognised() {
         let attempt = holder(None).new_attempt(SystemTime::UNIX_EPOCH);
-        let Seen::Run(seen) = Seen::parse(attempt.text()) else { panic!("ours") };
+        let Some(seen) = Holder::parse(attempt.text()) else { panic!("ours") };
         assert_eq!(seen.describe(), "ci@runner-7 (pid 4211, deploy.sh)");
         let later = SystemTime::UNIX_EPOCH + Duration::from_secs(5);
         assert_eq!(seen.held_for(later), Some(Duration::from_secs(5)));
         for foreign in [&b"x"[..], b"", b"{}", br#"{"token":1}"#, b"\xff"] {
-            assert_eq!(Seen::parse(foreign), Seen::Foreign);
+            assert_eq!(Holder::parse(foreign), None);
         }
     }
 }

@@ -70,16 +70,9 @@ impl SideKey {
     /// All, in the order in which scripts get them.
     pub const ALL: [Self; 6] = [Self::Wake, Self::Fence, Self::Last, Self::Tick, Self::Newest, Self::Runs];
 
-    /// The letter that identifies this side key to a script.
+    /// The letter that identifies this side key to a script: the first of its name.
     pub const fn letter(self) -> u8 {
-        match self {
-            Self::Wake => b'w',
-            Self::Fence => b'f',
-            Self::Last => b'l',
-            Self::Tick => b't',
-            Self::Newest => b'n',
-            Self::Runs => b'r',
-        }
+        self.suffix().as_bytes()[1]
     }
 
     const fn suffix(self) -> &'static str {

@@ -13,7 +13,7 @@ mod token;
 mod validity;
 
 pub use backoff::{Backoff, jitter, random_below, up_to};
-pub use holder::{Holder, LONGEST_NOTE, LONGEST_VALUE, LockValue, Seen, holders_token};
+pub use holder::{Holder, LONGEST_NOTE, LONGEST_VALUE, LockValue, holders_token};
 pub use key::{Key, KeyError, SideKey};
 pub use quorum::Votes;
 pub use record::{Newest, Record, RunEnd, moment};

@@ -4,8 +4,9 @@
 //! `--once-per` gives the shortest time between two ticks, but many schedules also pause at night or at weekends. The
 //! record therefore keeps the recent pauses, and a pause is expected again a day or a week later.
 
-use super::tick::{millis, since};
+use super::tick::since;
 use super::{Holder, Period, Tick};
+use crate::duration::millis;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

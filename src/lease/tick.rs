@@ -8,6 +8,7 @@
 //! be skipped. So the record learns the schedule from runs that are whole periods apart. If no runs ever are (say, with
 //! gaps of 4, 6 and 14 hours), `schedule.rs` learns the usual times from the gaps.
 
+use crate::duration::millis;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -93,10 +94,6 @@ impl Period {
 /// (`requested_at` − `tick`) modulo `period`, never negative.
 pub(super) fn since(tick: u64, requested_at: u64, period: u64) -> u64 {
     (requested_at.cast_signed() - tick.cast_signed()).rem_euclid(period.cast_signed()).cast_unsigned()
-}
-
-pub(super) fn millis(length: Duration) -> u64 {
-    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// When a tick's run was requested, and the schedule learned so far. Times are milliseconds on the server's clock.

@@ -177,10 +177,6 @@ impl Interrupt for Stop {
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
     }
-
-    fn interrupted(&mut self) -> bool {
-        true
-    }
 }
 
 struct RenewerThread {

@@ -12,7 +12,9 @@ pub trait Interrupt {
     fn fd(&self) -> Option<BorrowedFd<'_>>;
 
     /// Whether the wait must end. Must drain the descriptor before returning false.
-    fn interrupted(&mut self) -> bool;
+    fn interrupted(&mut self) -> bool {
+        true
+    }
 }
 
 /// Never interrupts. For clean-up, which has a short deadline anyway.
@@ -21,10 +23,6 @@ pub struct Never;
 impl Interrupt for Never {
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         None
-    }
-
-    fn interrupted(&mut self) -> bool {
-        false
     }
 }
 

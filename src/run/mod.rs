@@ -15,7 +15,7 @@ use crate::cli::RunArgs;
 use crate::clock::BootTime;
 use crate::config::{RunConfig, Verbosity};
 use crate::exit_status::{Ending, ExitStatus, NOT_NOW, UserError};
-use crate::lease::{Record, RunEnd, Schedule, Seen, Tick, TickRecord, Token};
+use crate::lease::{Holder, Record, RunEnd, Schedule, Tick, TickRecord, Token};
 use crate::lock::{Acquisition, Held, LockOptions, Released, Renewer, RenewerFds, release};
 use crate::messages;
 use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, pause};
@@ -199,7 +199,7 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
         (_, EndReason::ExecFailed(errno), _) => RunEnd::Status(messages::not_executed(errno) as u8),
         _ => RunEnd::Lost(true),
     };
-    let Seen::Run(holder) = Seen::parse(held.value.text()) else { return None };
+    let holder = Holder::parse(held.value.text())?;
     let counts = by_itself && !end.stop_requested && end.status != Some(JobStatus::Exited(NOT_NOW));
     let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
         // `tick` is a placeholder: each node has its own clock, and gets its value from `ticks`.

@@ -5,7 +5,7 @@ use crate::config::{RunConfig, Verbosity};
 use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Newest, Seen, SideKey, TickRecord};
+use crate::lease::{Holder, Newest, SideKey, TickRecord};
 use crate::lock::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 use crate::messages::{
     fault, held, held_by, hint, holder, no_expiry, no_redis_named, status, tick_is_done, tick_of_another,
@@ -234,7 +234,7 @@ fn in_background() -> bool {
 /// Returns the holder's pid if the holder started this run, in which case waiting would deadlock. Normally the two
 /// share the lock, but not if a program between them (`sudo`, `env -i`) has cleared the environment.
 fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
-    let Seen::Run(holder) = Seen::parse(&busy.value) else { return None };
+    let holder = Holder::parse(&busy.value)?;
     (holder.host() == options.holder.host() && was_started_by(holder.pid, options.key().as_bytes()))
         .then_some(holder.pid)
 }

@@ -118,10 +118,6 @@ impl Interrupt for Soon {
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
     }
-
-    fn interrupted(&mut self) -> bool {
-        true
-    }
 }
 
 fn options(command: &Command) -> String {

@@ -3,7 +3,7 @@
 use crate::clock::BootTime;
 use crate::config::MOST_SLOTS;
 use crate::exit_status::UserError;
-use crate::lease::{Key, Seen, SideKey};
+use crate::lease::{Holder, Key, SideKey};
 use crate::lock::{inspect, list};
 use crate::node::{Fault, Interrupt, Interrupted, Nodes};
 use std::collections::BTreeSet;
@@ -100,7 +100,7 @@ pub(super) fn count_slots(
             Err(_) => break,
         };
         let mut running = None;
-        if let Seen::Run(holder) = Seen::parse(&found.busy.value) {
+        if let Some(holder) = Holder::parse(&found.busy.value) {
             (running, last_held) = (holder.slots, number);
         }
         if let Some(count) = running.or(found.last.map(|last| last.holder.slots.unwrap_or(1))) {

@@ -31,8 +31,4 @@ impl Interrupt for UntilSignal {
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.get_read().as_fd())
     }
-
-    fn interrupted(&mut self) -> bool {
-        true
-    }
 }

@@ -11,7 +11,7 @@ use crate::config;
 use crate::duration::show;
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Backoff, Holder, Key, Seen, SideKey, Token, Votes, holders_token};
+use crate::lease::{Backoff, Holder, Key, SideKey, Token, Votes, holders_token};
 use crate::lock::inspect;
 use crate::messages;
 use crate::node::{Fault, Interrupted, KeyState, Nodes, Stop, pause};
@@ -84,7 +84,7 @@ fn inspect_lock(
 
 /// Returns the token and holder of the lock. If no job holds it, prints why and returns the exit status.
 fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
-    let (fact, status) = match (found.kind.as_str(), Seen::parse(&found.busy.value)) {
+    let (fact, status) = match (found.kind.as_str(), Holder::parse(&found.busy.value)) {
         ("none", _) if key.as_bytes().contains(&b'*') => {
             let hint = messages::hint(&format!("redlock-run status {key} lists the names"));
             (format!("stop takes the exact name of one lock, not a pattern\n{hint}"), ExitStatus::Usage)
@@ -93,14 +93,14 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
             (format!("lock {key} is free, and no run of it is known"), ExitStatus::Free)
         }
         ("none", _) => (format!("lock {key} is free: no job holds it"), ExitStatus::Free),
-        ("string", Seen::Run(holder)) if holder.program == Holder::ACQUIRE => {
+        ("string", Some(holder)) if holder.program == Holder::ACQUIRE => {
             let release = messages::hint(&format!("to free the lock: redlock-run release --force {key}"));
             (
                 format!("{}: there is no job to end\n{release}", messages::held_by(key, &found.busy)),
                 ExitStatus::Free,
             )
         }
-        ("string", Seen::Run(holder)) => match holders_token(&found.busy.value) {
+        ("string", Some(holder)) => match holders_token(&found.busy.value) {
             Some(token) => return Ok((token, holder)),
             None => (messages::held_by(key, &found.busy), ExitStatus::NotALock),
         },

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 use redis::{Parser, Value};
 use redlock_run::clock::BootTime;
 use redlock_run::config::Settings;
-use redlock_run::lease::{Key, OuterRuns, Period, Seen, SideKey, Token};
+use redlock_run::lease::{Holder, Key, OuterRuns, Period, SideKey, Token};
 use redlock_run::node::{
     Acquire, Address, AwaitRelease, Extend, Info, Inspect, Members, Release, Request, Scan,
     side_key_in_cluster,
@@ -109,7 +109,7 @@ fn read<R: Request>(request: &R, reply: &Value) {
 }
 
 fn value(bytes: &[u8]) {
-    if let Seen::Run(holder) = Seen::parse(bytes) {
+    if let Some(holder) = Holder::parse(bytes) {
         let _ = (holder.describe(), holder.held_for(SystemTime::now()));
     }
     let _ = OuterRuns::parse(&String::from_utf8_lossy(bytes));

@@ -1,10 +1,9 @@
 //! Taking a lock, keeping it, giving it back.
 
 use super::inspect::{Busy, is_a_lock};
-use super::script::{
-    ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, eval, json, letters, millis, of_these, tokens,
-};
+use super::script::{ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, eval, json, letters, of_these, tokens};
 use super::{Request, TO_HOLD, left, text};
+use crate::duration::millis;
 use crate::lease::{
     Key, LockValue, Newest, OuterRuns, Period, Record, RunEnd, Schedule, SideKey, Tick, TickRecord, Token,
 };

@@ -8,7 +8,6 @@ use crate::lease::{Key, OuterRuns, SideKey, Token};
 use crate::node::hash_slot::side_key_in_cluster;
 use redis::Cmd;
 use serde::Serialize;
-use std::time::Duration;
 
 /// Which side keys we may use on a node, and their names there.
 #[derive(Clone, Debug)]
@@ -110,10 +109,6 @@ pub(super) fn tokens(ours: Token, outer_runs: &OuterRuns) -> String {
 
 pub(super) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
-}
-
-pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

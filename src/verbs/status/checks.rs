@@ -1,8 +1,8 @@
 //! Monitoring checks: `--max-age`, `--failed` and `--overdue`.
 
-use super::state::{Lock, State, whole_millis};
+use super::state::{Lock, State};
 use super::words::{last, when};
-use crate::duration::show;
+use crate::duration::{millis, show};
 use crate::escape::escape;
 use crate::lease::{Holder, moment};
 use std::fmt::Write as _;
@@ -70,7 +70,7 @@ fn overdue(lock: &State, is_named: bool, now: SystemTime) -> Option<String> {
     };
     let began = lock.last_run.as_ref().and_then(|run| run.record.holder.since());
     let began = began.and_then(|began| began.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default();
-    let due = moment(tick_record.schedule.due(period, tick_record.tick.requested_at, whole_millis(began)));
+    let due = moment(tick_record.schedule.due(period, tick_record.tick.requested_at, millis(began)));
     let is_late = now.duration_since(due).is_ok_and(|late| late > period.apart());
     let held_for = Duration::from_millis(lock.held_for_ms.unwrap_or_default());
     let has_job = lock.holder.as_ref().is_some_and(|holder| holder.program != Holder::ACQUIRE);

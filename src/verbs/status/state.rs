@@ -1,12 +1,13 @@
 //! The state of a lock. `--json` prints these types, so members may be added but never changed or removed.
 
+use crate::duration::millis;
 use crate::escape::reorders;
-use crate::lease::{Holder, Key, Record, RunEnd, Seen, TickRecord, moment};
+use crate::lease::{Holder, Key, Record, RunEnd, TickRecord, moment};
 use crate::node::KeyState;
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::Serialize;
 use std::fmt::Write as _;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 /// A lock and its slots (at least one).
 pub(super) struct Lock {
@@ -109,16 +110,16 @@ impl State {
         if found.kind == "none" {
             return free;
         }
-        let expires_in = found.busy.expires_in.map(whole_millis);
+        let expires_in = found.busy.expires_in.map(millis);
         let there =
             Self { state: Standing::Held, expires_in_ms: Some(serde_json::json!(expires_in)), ..free };
         if !is_a_lock {
             return Self { state: Standing::NotALock, r#type: Some(found.kind), ..there };
         }
-        match Seen::parse(&found.busy.value) {
-            Seen::Foreign => there,
-            Seen::Run(holder) => {
-                let held_for_ms = holder.held_for(SystemTime::now()).map(whole_millis);
+        match Holder::parse(&found.busy.value) {
+            None => there,
+            Some(holder) => {
+                let held_for_ms = holder.held_for(SystemTime::now()).map(millis);
                 Self { holder: Some(holder.in_whole_seconds()), held_for_ms, ..there }
             }
         }
@@ -138,7 +139,7 @@ impl State {
 
 impl Run {
     pub(super) fn new(record: Record) -> Self {
-        let took_ms = record.took().map(whole_millis);
+        let took_ms = record.took().map(millis);
         // Drop `succeeded`: the last success is reported per lock, in `last_success_at`.
         let record = Record { holder: record.holder.in_whole_seconds(), succeeded: None, ..record };
         let (result, code) = match record.end {
@@ -173,8 +174,4 @@ pub(super) fn json(value: &impl Serialize) -> serde_json::Result<String> {
 
 fn in_utc(time: SystemTime) -> String {
     DateTime::<Utc>::from(time).to_rfc3339_opts(SecondsFormat::Secs, true)
-}
-
-pub(super) fn whole_millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
