@@ -5,7 +5,7 @@
 
 use std::path::Path;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::cluster::Cluster;
 use crate::support::jobs::KEY;
@@ -15,7 +15,7 @@ use crate::support::sentinels::{MASTER, Sentinel};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Running, Server, side_by_side, trials, wait_until};
 
-/// Longer than any failover.
+/// Longer than a failover with the quicker settings.
 const LONG: Duration = Duration::from_secs(150);
 
 /// Whether everything has its default, or is quicker.
@@ -46,11 +46,34 @@ fn run(ttl: Duration, options: &[&str], urls: &str, dir: &Path, job: &str) -> Ru
 }
 
 /// Cuts `hosts` off while the job of `holder` runs, with `waiter` on the other side.
-fn cut_under(network: &Network, hosts: &[usize], holder: &mut Running, waiter: &mut Running, trial: u32) {
+fn cut_under(
+    network: &Network,
+    servers: &[Server],
+    hosts: &[usize],
+    holder: &mut Running,
+    waiter: &mut Running,
+    trial: u32,
+) {
     let longest = if at_defaults() { 12_000 } else { 3000 };
     sleep(Duration::from_millis(Rng::new(1, trial.into()).number(0..longest)));
+    let is_master = |server: &&Server| {
+        server
+            .redis
+            .try_query::<String>(&["INFO", "replication"])
+            .is_ok_and(|info| info.contains("role:master"))
+    };
+    let replicas: Vec<_> = servers.iter().filter(|server| !is_master(server)).collect();
     network.cut_off(hosts);
-    wait_until("the other side runs the job", LONG, || waiter.status().is_some());
+    let cut = Instant::now();
+    // By default, Sentinels wait three minutes for a replica that is cut off, and repeat a split vote after six.
+    let limit = if at_defaults() { 3 * LONG } else { LONG };
+    wait_until("a replica takes over", limit, || {
+        sleep(Duration::from_millis(200));
+        replicas.iter().any(is_master)
+    });
+    let failover = cut.elapsed();
+    wait_until("the other side runs the job", limit, || waiter.status().is_some());
+    println!("trial {trial}: a new master after {failover:.0?}, the next job after {:.0?}", cut.elapsed());
     let outcome = waiter.finish();
     outcome.check(!outcome.stdout_text().contains("overlap"), "one job at a time");
     outcome.any_output().expect_status(0);
@@ -119,7 +142,7 @@ fn sentinels_choose_another_master_than_the_one_that_was_cut_off_with_the_job() 
         holder.job();
         let mut waiter = watched.run(2, lease(), "true");
         wait_until("it waits", SOON, || watched.servers[0].waiters() == 1);
-        cut_under(&watched.network, &[0, 1], &mut holder, &mut waiter, trial);
+        cut_under(&watched.network, &watched.servers, &[0, 1], &mut holder, &mut waiter, trial);
     });
 }
 
@@ -140,7 +163,7 @@ fn a_cluster_replaces_a_master_that_was_cut_off_with_the_job() {
         holder.job();
         let mut waiter = run(far, "true");
         wait_until("it waits", SOON, || cluster.servers[owner].waiters() == 1);
-        cut_under(&network, &[owner], &mut holder, &mut waiter, trial);
+        cut_under(&network, &cluster.servers, &[owner], &mut holder, &mut waiter, trial);
     });
 }
 
