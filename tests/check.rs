@@ -126,7 +126,8 @@ fn a_cluster_names_the_master_without_a_replica() {
     }
     let check = |replicas: usize| {
         let cluster = Cluster::start(replicas);
-        let outcome = Run::without_url(["check", "--url", &cluster.url(0)]).finish();
+        let outcome =
+            Run::without_url(["check", "--command-timeout", "10s", "--url", &cluster.url(0)]).finish();
         (cluster, outcome)
     };
     let (cluster, outcome) = check(2);

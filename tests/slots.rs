@@ -17,6 +17,7 @@ for place in 1 2 3 4 5 6 7 8 9; do
 done
 echo "$place" >>seen
 echo "$REDLOCK_RUN_SLOT" >>slots
+until grep -qx 3 seen; do sleep 0.05; done # so three meet, however slow the machine is
 sleep 0.1"$(($$ % 10))"
 "#;
 

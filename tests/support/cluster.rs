@@ -109,5 +109,12 @@ fn start() -> Server {
     // The bus port is ten thousand above the port unless it is named.
     // On a busy machine nobody is given up too early, and a replica may take over whatever it has missed.
     let patience = ["--cluster-node-timeout", "3000", "--cluster-replica-validity-factor", "0"];
-    Server::start_on_port(&[&["--cluster-enabled", "yes", "--cluster-port", &bus], &patience[..]].concat())
+    Server::start_on_port(
+        &[
+            &["--cluster-enabled", "yes", "--cluster-port", &bus],
+            &patience[..],
+            &["--repl-diskless-sync-delay", "0"],
+        ]
+        .concat(),
+    )
 }
