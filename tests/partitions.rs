@@ -141,7 +141,7 @@ fn sentinels_choose_another_master_than_the_one_that_was_cut_off_with_the_job() 
         let mut holder = watched.run(0, lease(), RUNS_ON);
         holder.job();
         let mut waiter = watched.run(2, lease(), "true");
-        wait_until("it waits", SOON, || watched.servers[0].waiters() == 1);
+        wait_until("it waits", SOON, || watched.servers[0].redis.calls("blpop") > 0);
         cut_under(&watched.network, &watched.servers, &[0, 1], &mut holder, &mut waiter, trial);
     });
 }
@@ -162,7 +162,7 @@ fn a_cluster_replaces_a_master_that_was_cut_off_with_the_job() {
         let mut holder = run(owner, RUNS_ON);
         holder.job();
         let mut waiter = run(far, "true");
-        wait_until("it waits", SOON, || cluster.servers[owner].waiters() == 1);
+        wait_until("it waits", SOON, || cluster.servers[owner].redis.calls("blpop") > 0);
         cut_under(&network, &cluster.servers, &[owner], &mut holder, &mut waiter, trial);
     });
 }
