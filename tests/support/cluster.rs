@@ -54,6 +54,10 @@ impl Cluster {
             let answered: u64 = cluster.servers[replica].redis.query(&["WAIT", "1", "20000"]);
             assert_eq!(answered, 1, "the replica answers");
         }
+        wait_until("each server knows all replicas", SOON, || {
+            let known = |server: &Server| server.redis.query::<String>(&["CLUSTER", "NODES"]);
+            cluster.servers.iter().all(|server| known(server).matches("slave ").count() == replicas)
+        });
         cluster
     }
 
