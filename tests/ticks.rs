@@ -93,6 +93,10 @@ echo "$TICK" >>completed
 /// Nobody would get a mail; unless the clocks are so far off that one should look at them.
 #[track_caller]
 fn check(outcome: &Outcome) {
+    // A run that has won only two of three nodes cannot renew when one of them is killed, and must say so.
+    if outcome.stderr_text().contains("too few nodes answer") && outcome.stderr_text().contains("refused") {
+        return outcome.check(matches!(outcome.code(), Some(0 | 79)), "done, or left to another host");
+    }
     let silent = outcome.stderr.is_empty() || outcome.stderr_text().contains("which counts for this tick");
     outcome.check(silent && outcome.stdout.is_empty(), "no word");
     outcome.check(matches!(outcome.code(), None | Some(0 | 75)), "done, or busy");
