@@ -143,7 +143,8 @@ fn a_run_listens_again_after_an_outage() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let _run = sh(&server, &["--ttl", "15s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url()).spawn();
-    wait_until("it listens", SOON, || listeners(&server) == 1);
+    // Until the second renewal: an outage during the first subscription looks like a proxy that cannot subscribe.
+    wait_until("it listens", SOON, || listeners(&server) == 1 && server.redis.calls("eval") >= 3);
     proxy.set(Mode::Reset);
     wait_until("new connections fail, too", SOON, || proxy.seen().connections > 2 && listeners(&server) == 0);
     proxy.set(Mode::Pass);
