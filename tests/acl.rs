@@ -1,5 +1,4 @@
-//! Missing rights show at the acquisition, before anything is set, and the
-//! hint can be pasted.
+//! Missing ACL rights are reported at the acquisition, before anything is written, with a hint that can be pasted.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -24,14 +23,14 @@ fn set_user(server: &Server, rights: &str) {
     server.redis.tell(&line.split_whitespace().collect::<Vec<_>>());
 }
 
-/// A run as that user.
+/// A run as the user `jobs`.
 fn as_user(server: &Server, options: &[&str], script: &str) -> Run {
     let mut all = vec!["--user", "jobs"];
     all.extend(options);
     sh(server, &all, script).env("REDLOCK_RUN_PASSWORD", PASSWORD)
 }
 
-/// Asserts that rights are missed before anything is set or run; returns stderr.
+/// Asserts that the run exits 77 with a hint, without taking the lock or starting the job. Returns stderr.
 #[track_caller]
 fn denied(server: &Server, outcome: Outcome) -> String {
     let text = outcome.stderr_text();
@@ -41,12 +40,12 @@ fn denied(server: &Server, outcome: Outcome) -> String {
     text
 }
 
-/// Pastes the hint's line as into redis-cli: an inline command is read with the same quoting.
+/// Runs the hint's `ACL SETUSER` line as an inline command, which has the same quoting as redis-cli.
 fn paste_the_hint(server: &Server, text: &str) {
     let start = text.find("ACL SETUSER ").expect("a line to paste");
     let line = text[start..].lines().next().expect("a line");
-    let mut stream = UnixStream::connect(server.socket()).expect("the server");
-    stream.write_all(format!("{line}\r\n").as_bytes()).expect("to be sent");
+    let mut stream = UnixStream::connect(server.socket()).expect("a connection");
+    stream.write_all(format!("{line}\r\n").as_bytes()).expect("the command to be sent");
     let mut reply = [0; 5];
     stream.read_exact(&mut reply).expect("a reply");
     assert_eq!(&reply, b"+OK\r\n", "{line}");
@@ -56,7 +55,7 @@ fn paste_the_hint(server: &Server, text: &str) {
 const ALL: &str = "~job* +@all";
 
 #[test]
-fn a_user_without_rights_is_told_a_line_that_works_when_pasted() {
+fn a_user_without_rights_gets_a_hint_that_works_when_pasted() {
     let server = server_with_user("");
     let text = denied(&server, as_user(&server, &["-n"], "echo ran").finish());
     assert!(text.starts_with("redlock-run: Redis refused user 'jobs': "), "{text}");
@@ -65,9 +64,9 @@ fn a_user_without_rights_is_told_a_line_that_works_when_pasted() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// ioredis#1211, lettuce#1379: start-up commands that need rights of their own.
+/// ioredis#1211, lettuce#1379: commands sent on connecting need extra rights.
 #[test]
-fn the_rights_of_the_hint_are_enough_for_the_whole_life_of_a_lock() {
+fn the_rights_in_the_hint_are_enough_for_the_whole_life_of_a_lock() {
     let server = server_with_user("");
     let text = denied(&server, as_user(&server, &["-n"], "true").finish());
     paste_the_hint(&server, &text);
@@ -75,16 +74,16 @@ fn the_rights_of_the_hint_are_enough_for_the_whole_life_of_a_lock() {
 }
 
 #[test]
-fn a_user_without_eval_is_denied_by_name() {
+fn a_missing_eval_right_is_named_in_the_error() {
     let server = server_with_user(&format!("{ALL} -eval"));
     let text = denied(&server, as_user(&server, &["-n"], "echo ran").finish());
     assert!(text.contains("eval"), "{text}");
 }
 
-/// Most servers repeat the user's name, and the `key` in this one was taken for a missing key.
+/// Most servers quote the user name in the error. The "key" in "keycloak" must not be read as a missing key right.
 #[test]
-fn a_name_with_a_key_in_it_does_not_hide_which_right_is_missing() {
-    for server in servers("a_name_with_a_key_in_it_does_not_hide_which_right_is_missing", &[]) {
+fn a_user_name_containing_key_does_not_hide_the_missing_right() {
+    for server in servers("a_user_name_containing_key_does_not_hide_the_missing_right", &[]) {
         server.redis.tell(&["ACL", "SETUSER", "keycloak", "on", ">S3cret", "~job*", "+@all", "-eval"]);
         let run = sh(&server, &["-n", "--user", "keycloak"], "echo ran");
         let outcome = run.env("REDLOCK_RUN_PASSWORD", PASSWORD).finish();
@@ -93,10 +92,10 @@ fn a_name_with_a_key_in_it_does_not_hide_which_right_is_missing() {
 }
 
 #[test]
-fn a_user_who_may_only_read_can_see_who_holds_a_lock() {
-    for server in servers("a_user_who_may_only_read_can_see_who_holds_a_lock", &[]) {
+fn a_read_only_user_can_see_who_holds_a_lock() {
+    for server in servers("a_read_only_user_can_see_who_holds_a_lock", &[]) {
         if server.redis.try_query::<String>(&["ACL", "SETUSER", "jobs", "%R~x"]).is_err() {
-            // Redis 6.2 knows no such rights.
+            // Redis 6.2 has no read-only key patterns.
             continue;
         }
         set_user(&server, "%R~* +@all");
@@ -114,44 +113,44 @@ fn a_user_who_may_only_read_can_see_who_holds_a_lock() {
 }
 
 #[test]
-fn a_user_whose_keys_lie_elsewhere_is_denied() {
+fn a_user_restricted_to_other_keys_is_denied() {
     let server = server_with_user("~other* +@all");
     denied(&server, as_user(&server, &["-n"], "echo ran").finish());
-    // And with a wait: waiting cannot help.
+    // Also with -w, since waiting cannot help.
     denied(&server, as_user(&server, &["-w", "30s"], "echo ran").finish());
 }
 
-/// One of each kind that is supported and to be had: each words a refusal inside a script in its own way.
+/// Starts one server of each supported kind that is available. They word errors inside scripts differently.
 fn servers(test: &str, args: &[&str]) -> Vec<Server> {
     let others = borrowed::SERVERS.iter().filter_map(|name| borrowed::server(test, name));
     let others = others.map(|program| Server::start_program(&program, args));
     std::iter::once(Server::start_with(args)).chain(others).collect()
 }
 
-/// taskforcesh/bullmq#3351: the first renewal failed instead of the acquisition.
+/// taskforcesh/bullmq#3351: a missing right fails the first renewal instead of the acquisition.
 #[test]
-fn each_missing_right_is_77_at_once_on_every_server_and_the_hint_gives_it() {
+fn each_missing_right_exits_77_at_once_and_the_hint_grants_it() {
     let needed = ["eval", "set", "del", "pexpire"];
-    for server in servers("each_missing_right_is_77_at_once_on_every_server_and_the_hint_gives_it", &[]) {
+    for server in servers("each_missing_right_exits_77_at_once_and_the_hint_grants_it", &[]) {
         for missing in needed.iter().chain(&["zrem", "type", "get", "getrange", "pttl", "time"]) {
             set_user(&server, &format!("{ALL} -{missing}"));
-            let ask = || as_user(&server, &["-w", "30s"], "echo ran").finish();
-            let outcome = ask().within(Duration::from_secs(5));
+            let run = || as_user(&server, &["-w", "30s"], "echo ran").finish();
+            let outcome = run().within(Duration::from_secs(5));
             if outcome.stdout_text() == "ran\n" {
-                // Then no script uses that command: releasing must work without it, too.
+                // The acquisition does not need this command, so the release must work without it, too.
                 outcome.check(!needed.contains(missing), &format!("a refusal without {missing}"));
             } else {
                 paste_the_hint(&server, &denied(&server, outcome));
             }
-            ask().stdout("ran\n").expect_status(0);
+            run().stdout("ran\n").expect_status(0);
             assert!(!server.redis.exists(KEY), "released without {missing}");
         }
     }
 }
 
 #[test]
-fn with_the_line_of_check_everything_works_and_without_any_of_its_rights_that_is_named() {
-    let test = "with_the_line_of_check_everything_works_and_without_any_of_its_rights_that_is_named";
+fn check_suggests_sufficient_rights_and_names_each_missing_one() {
+    let test = "check_suggests_sufficient_rights_and_names_each_missing_one";
     for server in servers(test, &[]) {
         set_user(&server, "");
         let check = || {
@@ -165,42 +164,43 @@ fn with_the_line_of_check_everything_works_and_without_any_of_its_rights_that_is
             as_user(&server, &option, "redlock-run -n --user jobs --key job true").finish().expect_status(0);
         }
         let outcome = check();
-        outcome.check(outcome.stdout_text().contains("released in"), "all of it works");
+        outcome.check(outcome.stdout_text().contains("released in"), "a passed lock test");
         outcome.any_output().expect_status(0);
 
         let line = text.lines().find_map(|line| line.split_once("ACL SETUSER jobs ")).expect("a line").1;
         for missing in line.split_whitespace().filter_map(|word| word.strip_prefix('+')) {
             set_user(&server, &line.replace(&format!("+{missing}"), &format!("-{missing}")));
             let outcome = check();
-            let said = outcome.stdout_text();
-            if RELEASED.iter().any(|rights| !rights.contains(&format!("+{missing}"))) {
-                outcome.check(said.contains("released in"), &format!("all works without {missing}"));
+            let report = outcome.stdout_text();
+            if RELEASED_RIGHTS.iter().any(|rights| !rights.contains(&format!("+{missing}"))) {
+                outcome
+                    .check(report.contains("released in"), &format!("a passed lock test without {missing}"));
                 let _ = outcome.any_output();
                 continue;
             }
-            let words = said.lines().next().unwrap_or_default().to_lowercase();
-            outcome.check(words.contains(missing), &format!("{missing} is named"));
+            let first_line = report.lines().next().unwrap_or_default().to_lowercase();
+            outcome.check(first_line.contains(missing), &format!("{missing} to be named"));
             outcome.any_output().expect_status(77);
         }
     }
 }
 
-/// What the README of each release has told administrators to grant. Nothing that a later one adds may need more.
-const RELEASED: [&str; 2] = [
+/// The rights that each released version documents. Later versions must not need more.
+const RELEASED_RIGHTS: [&str; 2] = [
     "~job ~job:* +eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +lpop +rpush",
     "~job ~job:* +eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush +lpush +lrange",
 ];
 
 #[test]
-fn the_rights_that_any_release_has_asked_for_are_enough_for_every_run() {
-    for server in servers("the_rights_that_any_release_has_asked_for_are_enough_for_every_run", &[]) {
-        for rights in RELEASED {
+fn the_rights_documented_by_any_version_are_enough_for_every_run() {
+    for server in servers("the_rights_documented_by_any_version_are_enough_for_every_run", &[]) {
+        for rights in RELEASED_RIGHTS {
             set_user(&server, rights);
             server.redis.tell(&["DEL", "job:tick"]);
             let run = |options: &[&str], script: &str| as_user(&server, options, script);
             whole_life(&server, run);
             let nested = "redlock-run -n --user jobs --key job echo ran";
-            // Each finds what the release before it has left for a waiter, and nobody has taken.
+            // Each run finds the unused wake-up that the previous run left.
             for options in [&["-n"][..], &["--slots", "2"], &["--no-trace"], &["--once-per", "1m"]] {
                 run(options, nested).finish().stdout("ran\n").expect_status(0);
             }
@@ -209,23 +209,23 @@ fn the_rights_that_any_release_has_asked_for_are_enough_for_every_run() {
     }
 }
 
-/// The first release had no LPUSH to put it back with.
+/// The rights of the first version do not include LPUSH.
 #[test]
-fn what_a_waiter_takes_from_another_applications_list_is_put_back_with_the_rights_of_any_release() {
-    for rights in RELEASED {
+fn a_waiter_puts_back_a_foreign_list_element_with_any_versions_rights() {
+    for rights in RELEASED_RIGHTS {
         let server = server_with_user(rights);
         let _holder = holding(&server, &[]);
         let _waiter = as_user(&server, &["-w", "60s", "-q"], "true").spawn();
         wait_until("the waiter waits in BLPOP", SOON, || server.waiters() > 0);
         server.redis.tell(&["RPUSH", "job:wake", "theirs"]);
         let list = || server.redis.query::<Vec<String>>(&["LRANGE", "job:wake", "0", "-1"]);
-        wait_until("it is put back", SOON, || list() == ["theirs"]);
+        wait_until("the element is put back", SOON, || list() == ["theirs"]);
     }
 }
 
 #[test]
-fn a_command_that_the_administrator_took_away_is_77_at_once_on_every_server() {
-    let test = "a_command_that_the_administrator_took_away_is_77_at_once_on_every_server";
+fn a_disabled_command_exits_77_at_once_on_every_server() {
+    let test = "a_disabled_command_exits_77_at_once_on_every_server";
     for server in servers(test, &["--rename-command", "PEXPIRE", ""]) {
         let outcome = sh(&server, &["-w", "30s"], "echo ran").finish();
         refused(outcome.within(Duration::from_secs(5)), 77, "");
@@ -234,7 +234,7 @@ fn a_command_that_the_administrator_took_away_is_77_at_once_on_every_server() {
 }
 
 #[test]
-fn without_the_wake_key_waiting_polls_and_that_is_said_once() {
+fn without_access_to_the_wake_key_a_waiter_polls_and_warns_once() {
     let server = server_with_user("~job ~job:fence ~job:holds +@all");
     let holder = holding(&server, &[]);
     let mut waiter = as_user(&server, &["-w", "60s"], "echo mine").spawn();
@@ -242,14 +242,14 @@ fn without_the_wake_key_waiting_polls_and_that_is_said_once() {
     holder.signal(nix::sys::signal::Signal::SIGTERM);
     waiter.wait_for_stdout("mine\n");
     let outcome = waiter.finish();
-    let said = outcome.stderr_text().matches("wake").count();
-    outcome.check(said == 1, "said once");
+    let warnings = outcome.stderr_text().matches("wake").count();
+    outcome.check(warnings == 1, "exactly one warning");
     outcome.any_output().expect_status(0);
     assert!(!server.redis.exists(KEY));
 }
 
 #[test]
-fn without_the_fence_key_the_option_that_does_without_is_named() {
+fn without_access_to_the_fence_key_the_hint_suggests_no_trace() {
     let server = server_with_user("~job ~job:wake ~job:holds +@all");
     let text = denied(&server, as_user(&server, &["-n"], "echo ran").finish());
     assert!(text.contains("--no-trace"), "{text}");
@@ -258,7 +258,7 @@ fn without_the_fence_key_the_option_that_does_without_is_named() {
 }
 
 #[test]
-fn the_pattern_of_the_hint_is_escaped() {
+fn the_key_pattern_in_the_hint_is_escaped() {
     let server = server_with_user("");
     let run = |key: &str| {
         Run::on(&server, ["-n", "--user", "jobs", "--key", key, "--", "true"])
@@ -270,13 +270,13 @@ fn the_pattern_of_the_hint_is_escaped() {
     outcome.any_output().expect_status(77);
     paste_the_hint(&server, &text);
     run("job[1]*").expect_status(0);
-    // As a pattern, the key would match this one.
+    // An unescaped pattern would match this key.
     run("job1x").any_output().expect_status(77);
 }
 
-/// AUTH and EVAL travel together: with an open default user the second may succeed alone.
+/// AUTH and EVAL are pipelined. If the default user needs no password, EVAL can succeed although AUTH failed.
 #[test]
-fn a_lock_taken_as_somebody_else_is_given_back() {
+fn a_lock_acquired_despite_a_failed_login_is_released() {
     let server = server_with_user(ALL);
     as_user(&server, &["-n"], "echo ran")
         .env("REDLOCK_RUN_PASSWORD", "wr0ng")

@@ -1,4 +1,4 @@
-//! Taking a free lock: what stands at the key, and what the job learns.
+//! Acquiring a lock: the value stored at the key, and the variables that the job gets.
 
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::support::jobs::{KEY, holding, raw, sh};
 use crate::support::{Run, Server};
 
-fn value_at(server: &Server) -> (String, Value) {
+fn lock_value(server: &Server) -> (String, Value) {
     let text = server.redis.get(KEY).expect("the lock is held");
     let value = serde_json::from_str(&text).expect("JSON");
     (text, value)
@@ -18,7 +18,7 @@ fn value_at(server: &Server) -> (String, Value) {
 fn the_value_is_one_line_of_json_with_the_token_first() {
     let server = Server::start();
     let run = holding(&server, &[]);
-    let (text, value) = value_at(&server);
+    let (text, value) = lock_value(&server);
     assert!(text.starts_with("{\"token\":\""), "{text}");
     assert!(!text.contains(['\n', ' ']) && text.len() <= 1024, "{text}");
     let token = value["token"].as_str().expect("a token");
@@ -31,14 +31,14 @@ fn the_value_is_one_line_of_json_with_the_token_first() {
 }
 
 #[test]
-fn the_value_says_since_when_in_utc() {
+fn the_value_holds_the_acquisition_time() {
     let before = SystemTime::now();
     let server = Server::start();
     let _run = holding(&server, &[]);
-    let (_, value) = value_at(&server);
+    let (_, value) = lock_value(&server);
     let since = value["since"].as_str().expect("a time");
     let since = SystemTime::from(chrono::DateTime::parse_from_rfc3339(since).expect("RFC 3339"));
-    // Milliseconds.
+    // The stored time is truncated to milliseconds.
     assert!(since + Duration::from_millis(1) >= before);
     assert!(since <= SystemTime::now());
 }
@@ -49,16 +49,16 @@ fn the_value_holds_the_programs_base_name_and_never_its_arguments() {
     let args = ["--key", KEY, "/bin/sh", "-c", "echo $$; sleep 600", "S3cret"];
     let mut run = Run::on(&server, args).spawn();
     run.job();
-    let (text, value) = value_at(&server);
+    let (text, value) = lock_value(&server);
     assert_eq!(value["program"], "sh");
     assert!(!text.contains("S3cret"), "{text}");
 }
 
 #[test]
-fn a_note_stands_in_the_value_only_when_given() {
+fn a_note_is_stored_in_the_value() {
     let server = Server::start();
     let _run = holding(&server, &["--note", "nightly \"full\" backup"]);
-    assert_eq!(value_at(&server).1["note"], "nightly \"full\" backup");
+    assert_eq!(lock_value(&server).1["note"], "nightly \"full\" backup");
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_note_may_come_from_the_environment() {
     let run = sh(&server, &[], "echo $$; sleep 600").env("REDLOCK_RUN_NOTE", "from CI");
     let mut run = run.spawn();
     run.job();
-    assert_eq!(value_at(&server).1["note"], "from CI");
+    assert_eq!(lock_value(&server).1["note"], "from CI");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn the_key_is_byte_for_byte_what_the_user_typed() {
         let mut run = Run::on(&server, args).spawn();
         run.job();
         let found: bool = server.redis.query(&[b"EXISTS", key]);
-        assert!(found, "{:?} is not there", String::from_utf8_lossy(key));
+        assert!(found, "{:?} does not exist", String::from_utf8_lossy(key));
     }
 }
 
@@ -100,31 +100,31 @@ fn every_run_has_a_token_of_its_own() {
 }
 
 #[test]
-fn the_job_learns_key_token_and_lease() {
+fn the_job_gets_key_token_and_lease_in_its_environment() {
     let server = Server::start();
     let script = "echo $REDLOCK_RUN_TOKEN; echo $REDLOCK_RUN_HELD; \
                   echo $REDLOCK_RUN_KEY $REDLOCK_RUN_LEASE_MS; exec sleep 600";
     let mut run = sh(&server, &["--ttl", "20s"], script).spawn();
     run.wait_for_stdout("job 20000\n");
     let stdout = run.stdout_so_far();
-    let told: Vec<&str> = stdout.lines().collect();
-    let (_, value) = value_at(&server);
-    assert_eq!(told[0], value["token"]);
-    // No run around this one: its own token alone, with its fencing token.
-    assert_eq!(told[1], format!("{}:{}", told[0], server.redis.get("job:fence").expect("the counter")));
+    let lines: Vec<&str> = stdout.lines().collect();
+    let (_, value) = lock_value(&server);
+    assert_eq!(lines[0], value["token"]);
+    // Without an outer run, `REDLOCK_RUN_HELD` has only this run's token and fencing token.
+    assert_eq!(lines[1], format!("{}:{}", lines[0], server.redis.get("job:fence").expect("the counter")));
 }
 
 #[test]
-fn the_lease_is_thirty_seconds_unless_told_otherwise() {
+fn the_default_lease_is_thirty_seconds() {
     let server = Server::start();
     let _run = holding(&server, &[]);
     let left = server.redis.pttl(KEY);
-    // The first extension comes after 8.1 s, so between 20 s and 30 s are left.
+    // The first renewal comes after 8.1 s, so between 20 s and 30 s are left.
     assert!((20_000..=30_000).contains(&left), "{left}");
 }
 
 #[test]
-fn a_busy_lock_with_n_is_75_at_once_and_the_job_never_starts() {
+fn with_n_a_busy_lock_exits_75_at_once_without_starting_the_job() {
     let server = Server::start();
     let _holder = holding(&server, &[]);
     sh(&server, &["-n"], "echo ran")

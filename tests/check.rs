@@ -1,4 +1,4 @@
-//! `redlock-run check`: what its user has to do.
+//! `redlock-run check`: its findings, hints and exit statuses.
 
 use std::fs;
 
@@ -20,19 +20,19 @@ fn healthy() -> Server {
 fn check(server: &Server, options: &[&str]) -> Outcome {
     let outcome = Run::on(server, ["check", KEY].iter().chain(options)).finish();
     let left: Vec<String> = server.redis.try_query(&["KEYS", "*"]).unwrap_or_default();
-    outcome.check(left.is_empty(), "nothing is left in Redis");
+    outcome.check(left.is_empty(), "no keys left in Redis");
     outcome
 }
 
 #[test]
-fn a_healthy_server_is_0() {
+fn a_healthy_server_exits_0() {
     let outcome = check(&healthy(), &[]);
-    outcome.check(outcome.stdout_text().lines().all(|line| line.starts_with("ok ")), "all is well");
+    outcome.check(outcome.stdout_text().lines().all(|line| line.starts_with("ok ")), "only ok lines");
     outcome.stdout_contains("a lock was taken, renewed, waited for and released").expect_status(0);
 }
 
 #[test]
-fn what_may_surprise_one_day_is_1_with_what_to_type() {
+fn a_risky_setting_exits_1_with_a_hint() {
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
     check(&server, &[])
         .stdout_contains("allkeys-lru: when memory is full, the server may drop a lock")
@@ -53,7 +53,7 @@ fn what_may_surprise_one_day_is_1_with_what_to_type() {
 }
 
 #[test]
-fn what_keeps_a_run_from_its_lock_has_the_status_of_that_run() {
+fn a_fault_that_prevents_locking_gives_the_same_status_as_a_run() {
     let master = Server::start_on_port(&[]);
     let replica = Server::start_with(&["--replicaof", "127.0.0.1", &master.port().to_string()]);
     check(&replica, &[]).stdout_contains("hint: this is a replica").expect_status(69);
@@ -62,7 +62,7 @@ fn what_keeps_a_run_from_its_lock_has_the_status_of_that_run() {
 }
 
 #[test]
-fn of_several_nodes_a_majority_is_enough_for_a_warning() {
+fn one_dead_node_of_three_warns_and_a_duplicate_node_exits_78() {
     let nodes: Vec<Server> = (0..2).map(|_| Server::start_on_port(&["--appendonly", "yes"])).collect();
     let urls = format!("{} {} redis://127.0.0.1:1", nodes[0].tcp_url(), nodes[1].tcp_url());
     let on = |urls: &str| Run::without_url(["check"]).env("REDLOCK_RUN_URL", urls).finish();
@@ -89,22 +89,22 @@ fn json_has_one_object_for_each_finding() {
     outcome.any_output().expect_status(0);
 }
 
-/// It grants a lock that its master grants to somebody else.
+/// The replica and its master can grant the same lock to different runs.
 #[test]
-fn a_replica_that_can_be_written_to_fails() {
+fn a_writable_replica_fails() {
     let master = Server::start_on_port(&[]);
-    let follows = ["--replicaof", "127.0.0.1", &master.port().to_string(), "--replica-read-only", "no"];
-    let replica = Server::start_with(&follows);
+    let settings = ["--replicaof", "127.0.0.1", &master.port().to_string(), "--replica-read-only", "no"];
+    let replica = Server::start_with(&settings);
     check(&replica, &[])
         .stdout_contains("FAIL  role         ")
         .stdout_contains("a replica that can be written to")
         .expect_status(1);
 }
 
-/// Before 6.2.7 it has no effect inside scripts.
+/// Before 6.2.7, the setting has no effect inside scripts.
 #[test]
-fn redis_6_2_6_is_told_to_ignore_min_replicas_to_write() {
-    let test = "redis_6_2_6_is_told_to_ignore_min_replicas_to_write";
+fn check_warns_that_redis_6_2_6_ignores_min_replicas_to_write() {
+    let test = "check_warns_that_redis_6_2_6_ignores_min_replicas_to_write";
     let text = "Redis 6.2.6 ignores min-replicas-to-write inside scripts";
     let Some(old) = borrowed::server(test, "redis-6.2") else { return };
     let settings = ["--appendonly", "yes", "--min-replicas-to-write", "1"];
@@ -112,16 +112,16 @@ fn redis_6_2_6_is_told_to_ignore_min_replicas_to_write() {
         .stdout_contains(text)
         .stdout_contains("hint: upgrade to 6.2.7 or later")
         .expect_status(1);
-    // It grants locks all the same. A newer one does not.
+    // A newer server obeys the setting and refuses the lock.
     let Some(new) = borrowed::server(test, "redis-8.8") else { return };
     let outcome = check(&Server::start_program(&new, &settings), &[]);
-    outcome.check(!outcome.stdout_text().contains("min-replicas-to-write inside"), "it heeds the setting");
+    outcome.check(!outcome.stdout_text().contains("min-replicas-to-write inside"), "no such warning");
     outcome.any_output().expect_status(69);
 }
 
 #[test]
-fn a_cluster_names_the_master_without_a_replica() {
-    if !has("a_cluster_names_the_master_without_a_replica", "name its cluster port") {
+fn a_cluster_master_without_a_replica_is_reported() {
+    if !has("a_cluster_master_without_a_replica_is_reported", "name its cluster port") {
         return;
     }
     let check = |replicas: usize| {
@@ -134,7 +134,7 @@ fn a_cluster_names_the_master_without_a_replica() {
     let last = cluster.servers[2].port();
     outcome.stdout_contains(&format!("127.0.0.1:{last} has no replica")).expect_status(1);
     let (_cluster, outcome) = check(3);
-    outcome.check(!outcome.stdout_text().contains("replica"), "nothing to say");
+    outcome.check(!outcome.stdout_text().contains("replica"), "no finding about replicas");
     let _ = outcome.any_output();
 }
 
@@ -145,31 +145,31 @@ fn several_addresses_of_a_cluster_are_one_node() {
     }
     let cluster = Cluster::start(0);
     let outcome = Run::without_url(["check", "--url", &cluster.url(0), "--url", &cluster.url(1)]).finish();
-    outcome.check(!outcome.stdout_text().contains("FAIL"), "a run works there");
+    outcome.check(!outcome.stdout_text().contains("FAIL"), "no failure");
     outcome.stdout_contains("a lock was taken, renewed, waited for and released").expect_status(1);
 }
 
-/// A run renews its lease so early that it outlives a failover to the only replica.
+/// A run renews its lease early enough to survive a failover to the only replica.
 #[test]
 fn a_master_with_one_replica_is_fine() {
     let watched = Watched::start(1, None, None);
     let check = Run::without_url(["check", "--sentinel", MASTER]).env("REDLOCK_RUN_URL", watched.urls());
     let outcome = check.finish();
-    outcome.check(!outcome.stdout_text().contains("replica"), "nothing to say");
+    outcome.check(!outcome.stdout_text().contains("replica"), "no finding about replicas");
     outcome.any_output().expect_status(1);
 }
 
-/// Each host takes the first that answers.
+/// Each host uses the first address that answers, so hosts may lock on different servers.
 #[test]
-fn a_name_that_leads_to_two_servers_fails() {
-    let test = "a_name_that_leads_to_two_servers_fails";
+fn a_host_name_that_resolves_to_two_servers_fails() {
+    let test = "a_host_name_that_resolves_to_two_servers_fails";
     names::with_hosts(test, "127.0.0.1 redis.test\n127.0.0.2 redis.test\n", || {
         let first = Server::start_on_port(&["--appendonly", "yes"]);
         let url = first.tcp_url().replace("127.0.0.1", "redis.test");
         let check = || Run::without_url(["check", "--url", &url]).finish();
-        // Nobody listens at the other address.
+        // No server listens at the second address yet.
         let outcome = check();
-        outcome.check(!outcome.stdout_text().contains("FAIL"), "one server");
+        outcome.check(!outcome.stdout_text().contains("FAIL"), "no failure with one server");
         let port = first.port().to_string();
         let _second = Server::start_with(&["--bind", "127.0.0.2", "--port", &port]);
         check()
@@ -178,7 +178,7 @@ fn a_name_that_leads_to_two_servers_fails() {
     });
 }
 
-/// Runs work there; those that wait ask again and again.
+/// Locking still works, but waiters have to poll.
 #[test]
 fn a_proxy_without_blpop_is_a_warning() {
     let server = healthy();
@@ -193,7 +193,7 @@ fn a_proxy_without_blpop_is_a_warning() {
 }
 
 #[test]
-fn a_user_who_may_use_one_lock_is_asked_for_its_name() {
+fn a_user_restricted_to_one_lock_is_asked_for_its_key() {
     let server = healthy();
     server.redis.tell(&["ACL", "SETUSER", "jobs", "on", ">S3cret", "~job", "~job:*", "+@all"]);
     let as_user = |words: &[&str]| {
@@ -201,14 +201,14 @@ fn a_user_who_may_use_one_lock_is_asked_for_its_name() {
         run.env("REDLOCK_RUN_PASSWORD", "S3cret").finish()
     };
     let outcome = as_user(&[]);
-    outcome.check(!outcome.stdout_text().contains("ACL SETUSER"), "no right that nobody needs");
+    outcome.check(!outcome.stdout_text().contains("ACL SETUSER"), "no hint to grant more rights");
     outcome.stdout_contains("hint: name the key of a job: redlock-run check KEY").expect_status(77);
     as_user(&["job"]).any_output().expect_status(0);
 }
 
 /// `make install` puts the program into /usr/local/bin, and a package into /usr/bin, where cron looks.
 #[test]
-fn another_version_in_the_path_is_told_with_what_cron_finds() {
+fn another_version_in_the_path_is_reported_with_a_note_on_cron() {
     let server = healthy();
     let nest = Nest::new();
     let other = nest.dir().join("redlock-run");

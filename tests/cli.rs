@@ -1,4 +1,4 @@
-//! The command line: what belongs to the job, how durations read, where values come from.
+//! The command line: which arguments belong to the job, duration syntax, and precedence of settings.
 
 use std::time::Duration;
 
@@ -11,27 +11,27 @@ use crate::support::run::PROGRAM;
 use crate::support::{Run, Server};
 
 /// Prints its arguments, each in brackets.
-const SHOW: [&str; 4] = ["sh", "-c", "for a in \"$@\"; do echo \"[$a]\"; done", "sh"];
+const PRINT_ARGS: [&str; 4] = ["sh", "-c", "for a in \"$@\"; do echo \"[$a]\"; done", "sh"];
 
 #[test]
 fn everything_from_the_first_non_option_on_belongs_to_the_job() {
     let server = Server::start();
-    let theirs = ["-v", "-n", "--version", "-h", "--help", "--", "--key", "x", "", " ", "-", "--"];
-    let shown = format!("[{}]\n", theirs.join("]\n["));
-    for ours in [vec!["--key", KEY], vec!["--key", KEY, "--"]] {
-        let args = ours.iter().chain(&SHOW).chain(&theirs);
-        Run::on(&server, args).finish().stdout(&shown).expect_status(0);
+    let job_args = ["-v", "-n", "--version", "-h", "--help", "--", "--key", "x", "", " ", "-", "--"];
+    let expected = format!("[{}]\n", job_args.join("]\n["));
+    for wrapper_args in [vec!["--key", KEY], vec!["--key", KEY, "--"]] {
+        let args = wrapper_args.iter().chain(&PRINT_ARGS).chain(&job_args);
+        Run::on(&server, args).finish().stdout(&expected).expect_status(0);
     }
 }
 
 #[test]
-fn arguments_that_are_not_text_reach_the_job_untouched() {
+fn non_utf8_arguments_reach_the_job_unchanged() {
     let server = Server::start();
     let args = raw(&[b"--key", b"job", b"--", b"printf", b"%s", b"a\xff\xfe\x01b\n"]);
     Run::on(&server, args).finish().stdout(b"a\xff\xfe\x01b\n").expect_status(0);
 }
 
-/// etcd's `lock` swallowed a second `--`.
+/// Modelled on a bug in etcd's `lock`, which dropped a second `--`.
 #[test]
 fn a_second_double_dash_belongs_to_the_job() {
     let server = Server::start();
@@ -42,24 +42,24 @@ fn a_second_double_dash_belongs_to_the_job() {
 }
 
 #[test]
-fn a_command_that_looks_like_an_option_needs_the_double_dash_only() {
+fn after_a_double_dash_a_command_may_look_like_an_option() {
     let server = Server::start();
     let outcome = Run::on(&server, ["--key", KEY, "--", "--help"]).finish();
     outcome.stderr_contains("--help").expect_status(127);
 }
 
 #[test]
-fn a_run_within_a_run_may_hold_another_key() {
+fn a_nested_run_may_hold_another_key() {
     let server = Server::start();
     let args = ["--key", KEY, "--", PROGRAM, "--key", "inner", "--", "echo", "both"];
     Run::on(&server, args).finish().stdout("both\n").expect_status(0);
 }
 
 #[test]
-fn a_verb_is_one_only_as_the_first_word() {
+fn a_verb_is_recognised_only_as_the_first_argument() {
     let server = Server::start();
     for word in ["status", "completions"] {
-        // No such program: it was looked for as a command.
+        // 127 shows that the word was looked up as a command.
         Run::on(&server, ["--key", KEY, word]).finish().stderr_contains(word).expect_status(127);
     }
 }
@@ -73,7 +73,7 @@ fn standard_input_reaches_the_job_byte_for_byte() {
 }
 
 #[test]
-fn durations_read_as_people_write_them() {
+fn common_duration_formats_are_accepted() {
     let server = Server::start();
     let script = "echo $REDLOCK_RUN_LEASE_MS";
     let table = [
@@ -89,13 +89,13 @@ fn durations_read_as_people_write_them() {
         ("100ms", "100"),
     ];
     for (text, millis) in table {
-        let shown = format!("{millis}\n");
+        let expected = format!("{millis}\n");
         let joined = format!("-t{text}");
         for options in [&["--ttl", text][..], &[&joined]] {
-            // The shortest is over when the machine stands still for a twentieth of a second.
+            // A machine stall of 50 ms is enough to lose the shortest of these leases.
             let stall = Duration::from_millis(15);
             let outcome = on_a_short_lease(stall, || sh(&server, options, script).finish());
-            outcome.stdout(&shown).expect_status(0);
+            outcome.stdout(&expected).expect_status(0);
         }
     }
 }
@@ -110,12 +110,12 @@ fn a_wait_may_be_as_short_as_a_few_milliseconds() {
 }
 
 #[test]
-fn an_option_wins_over_the_environment_and_that_over_the_default() {
+fn an_option_overrides_the_environment_which_overrides_the_default() {
     let server = Server::start();
     let script = "echo $REDLOCK_RUN_LEASE_MS";
-    let lease = |options: &[&str], wanted: &str| {
+    let lease = |options: &[&str], expected: &str| {
         let run = sh(&server, options, script).env("REDLOCK_RUN_TTL", "7s");
-        run.finish().stdout(wanted).expect_status(0);
+        run.finish().stdout(expected).expect_status(0);
     };
     lease(&[], "7000\n");
     lease(&["--ttl", "9s"], "9000\n");
@@ -123,7 +123,7 @@ fn an_option_wins_over_the_environment_and_that_over_the_default() {
 }
 
 #[test]
-fn flocks_spellings_are_understood() {
+fn flocks_option_names_are_accepted() {
     let server = Server::start();
     server.redis.tell(&["SET", KEY, "foreign"]);
     for options in [
@@ -140,8 +140,8 @@ fn flocks_spellings_are_understood() {
 
 /// `-key make` would take the lock `ey`, and run `make`.
 #[test]
-fn what_looks_like_a_slip_is_asked_about() {
-    for (words, meant) in [
+fn a_likely_typo_exits_64_with_a_suggestion() {
+    for (words, hint) in [
         (&["-key", "make", "build"][..], "did you mean --key?"),
         (&["-k", "job", "-ttl=5s", "make"], "did you mean --ttl?"),
         (&["stauts", "job"], "did you mean redlock-run status?"),
@@ -149,9 +149,9 @@ fn what_looks_like_a_slip_is_asked_about() {
         (&["unlock", "job"], "did you mean redlock-run release?"),
         (&["--once-per", "1", "day", "--key", "job", "make"], "'day' was read as the command"),
     ] {
-        Run::without_url(words).finish().stderr_contains(meant).expect_status(64);
+        Run::without_url(words).finish().stderr_contains(hint).expect_status(64);
     }
-    // Not where the job's own words stand.
+    // The job's arguments are not checked for typos.
     let server = Server::start();
     Run::on(&server, ["-k", "job", "--", "echo", "-key"]).finish().stdout("-key\n").expect_status(0);
     Run::on(&server, ["-k", "job", "echo", "-key"]).finish().stdout("-key\n").expect_status(0);
@@ -166,7 +166,7 @@ fn units_may_be_words() {
 }
 
 #[test]
-fn short_options_join_and_take_their_values_joined() {
+fn short_options_can_be_combined_and_take_attached_values() {
     let server = Server::start();
     let args = ["-nkjob", "-t5s", "-E9", "true"];
     Run::on(&server, args).finish().expect_status(0);
@@ -200,22 +200,22 @@ fn help_never_shows_values_of_the_environment() {
 
 #[test]
 fn version_prints_a_constant_name() {
-    let shown = format!("redlock-run {}\n", env!("CARGO_PKG_VERSION"));
-    Run::without_url(["--version"]).finish().stdout(&shown).expect_status(0);
-    // Whatever the program file is called.
+    let expected = format!("redlock-run {}\n", env!("CARGO_PKG_VERSION"));
+    Run::without_url(["--version"]).finish().stdout(&expected).expect_status(0);
+    // The name does not depend on the executable's file name.
     let dir = tempfile::tempdir().expect("a directory");
     let link = dir.path().join("other-name");
     std::os::unix::fs::symlink(PROGRAM, &link).expect("a link");
-    Run::of(&link, ["--version"]).finish().stdout(&shown).expect_status(0);
+    Run::of(&link, ["--version"]).finish().stdout(&expected).expect_status(0);
 }
 
 #[test]
-fn the_fast_path_reads_a_line_as_clap_does_or_not_at_all() {
+fn the_fast_path_agrees_with_clap_on_every_line_it_accepts() {
     let options =
         "-k --key -t --ttl -w --wait -E --slots -u --url -n --nonblock -q --quiet --no-guard -v --key=a";
     let options: Vec<&str> = options.split(' ').collect();
     let values = ["job", "", "a b", "a,b", "=1", "status", "help", "5", "-", "-5", "--"];
-    let (mut rng, mut read) = (Rng::new(19, 0), 0);
+    let (mut rng, mut parsed) = (Rng::new(19, 0), 0);
     for _ in 0..20_000 {
         let mut words = vec!["redlock-run"];
         for end in [Some("--"), None] {
@@ -228,7 +228,7 @@ fn the_fast_path_reads_a_line_as_clap_does_or_not_at_all() {
         let Some(fast) = plain_run(&words[1..].iter().map(Into::into).collect::<Vec<_>>()) else { continue };
         let slow = RunArgs::try_parse_from(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
         assert_eq!(format!("{fast:?}"), format!("{slow:?}"), "{words:?}");
-        read += 1;
+        parsed += 1;
     }
-    assert!(read > 300, "{read}");
+    assert!(parsed > 300, "the fast path accepted only {parsed} lines");
 }

@@ -1,4 +1,4 @@
-//! The tabulator key in bash, zsh, fish, elvish and PowerShell.
+//! Tab completion in bash, zsh, fish, elvish and PowerShell.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -39,16 +39,16 @@ fn nest() -> Nest {
     nest
 }
 
-/// There, with that command in PATH.
+/// Makes `run` start in the nest, with the nest's command in PATH.
 fn in_nest(run: Run, nest: &Nest) -> Run {
     let path = format!("{}:{}", nest.dir().join("bin").display(), path_with_the_program());
     run.env("PATH", path).env("HOME", nest.dir()).in_dir(nest.dir())
 }
 
-/// What each of them prints when it reads keys.
+/// The prompt of bash, zsh and fish.
 const PROMPT: &str = "ready> ";
 
-/// What is typed, and what the shell makes of it after the tabulator key.
+/// A typed line, and what Tab completes its last word to.
 const LINES: [(&str, &str); 8] = [
     ("redlock-run --once", "--once-per"),
     ("redlock-run --on-lost wa", "warn"),
@@ -61,28 +61,28 @@ const LINES: [(&str, &str); 8] = [
 ];
 
 #[test]
-fn the_tabulator_key_completes_options_values_verbs_and_the_command() {
-    let test = "the_tabulator_key_completes_options_values_verbs_and_the_command";
+fn tab_completes_options_values_verbs_and_the_command() {
+    let test = "tab_completes_options_values_verbs_and_the_command";
     for name in ["bash", "zsh", "fish"] {
         let nest = nest();
         let Some(mut pty) = shell(test, name, &nest) else { continue };
         for (typed, completed) in LINES {
-            // Keys that come before the prompt are not the line editor's.
+            // Input sent before the prompt bypasses the line editor.
             pty.read_until(PROMPT);
             pty.write(typed);
             let word = typed.rsplit(' ').next().expect("a word");
             pty.read_until(word);
             pty.write("\t");
-            pty.read_until(completed.strip_prefix(word).expect("it begins so"));
-            // Away with the line, and a new one.
+            pty.read_until(completed.strip_prefix(word).expect("the typed word as prefix"));
+            // ^U clears the line; Enter gives a new prompt.
             pty.write("\x15\n");
         }
     }
 }
 
 #[test]
-fn the_tabulator_key_completes_the_names_of_locks() {
-    let test = "the_tabulator_key_completes_the_names_of_locks";
+fn tab_completes_lock_names() {
+    let test = "tab_completes_lock_names";
     let server = Server::start();
     for key in ["nightly", "db:vacuum:1", "$(touch$IFS$9here)", "two words"] {
         Run::on(&server, ["--key", key, "--", "true"]).finish().expect_status(0);
@@ -108,13 +108,13 @@ fn the_tabulator_key_completes_the_names_of_locks() {
         pty.read_until(PROMPT);
         pty.write("redlock-run stop \t\t");
         pty.read_until("vacuum");
-        assert!(!nest.dir().join("here").exists(), "{name} has carried out a name");
+        assert!(!nest.dir().join("here").exists(), "{name} executed a lock name as shell code");
     }
 }
 
-/// Where Redis does not answer, somebody waits at the keyboard.
+/// Completion must give up quickly, because a user is waiting at the keyboard.
 #[test]
-fn without_an_answer_of_redis_there_are_no_names_and_no_words() {
+fn completion_prints_nothing_when_redis_is_unreachable() {
     let server = Server::start();
     server.pause();
     let complete = ["complete", "stop", ""];
@@ -123,9 +123,9 @@ fn without_an_answer_of_redis_there_are_no_names_and_no_words() {
     Run::without_url(complete).env("REDLOCK_RUN_URL", "127.0.0.1:1").finish().expect_status(0);
 }
 
-/// Asserts that to each of [`LINES`] there is an answer, and in it what the line becomes.
+/// Asserts that `answers` has one line for each of [`LINES`], containing the expected completion.
 #[track_caller]
-fn answered(answers: &str) {
+fn assert_completions(answers: &str) {
     assert_eq!(answers.lines().count(), LINES.len(), "{answers}");
     for ((typed, completed), answer) in LINES.iter().zip(answers.lines()) {
         let mut words = answer.split(' ').map(|word| word.trim_start_matches("./"));
@@ -133,10 +133,10 @@ fn answered(answers: &str) {
     }
 }
 
-/// PowerShell's own question at the tabulator key: its editor wants a terminal that answers questions, too.
+/// Calls `TabExpansion2` directly, because PowerShell's line editor needs a terminal that answers queries.
 #[test]
-fn powershell_gets_the_same_answers() {
-    if tools::find("powershell_gets_the_same_answers", "pwsh").is_none() {
+fn powershell_gets_the_same_completions() {
+    if tools::find("powershell_gets_the_same_completions", "pwsh").is_none() {
         return;
     }
     let nest = nest();
@@ -146,14 +146,14 @@ fn powershell_gets_the_same_answers() {
         let _ = writeln!(script, "\"$((TabExpansion2 '{typed}' {at}).CompletionMatches.CompletionText)\"");
     }
     let outcome = in_nest(Run::of("pwsh", ["-NoProfile", "-Command", &script]), &nest).finish();
-    answered(&outcome.stdout_text());
+    assert_completions(&outcome.stdout_text());
     outcome.any_output().expect_status(0);
 }
 
-/// Elvish redraws what is typed in pieces, so its function is called.
+/// Calls the completer directly, because Elvish redraws the typed line in fragments.
 #[test]
-fn elvish_gets_the_same_answers() {
-    if tools::find("elvish_gets_the_same_answers", "elvish").is_none() {
+fn elvish_gets_the_same_completions() {
+    if tools::find("elvish_gets_the_same_completions", "elvish").is_none() {
         return;
     }
     let nest = nest();
@@ -167,11 +167,11 @@ fn elvish_gets_the_same_answers() {
     nest.script("questions", &script);
     let mut pty = Pty::spawn(in_nest(Run::of("elvish", ["-norc"]), &nest).into_command());
     pty.write("eval (slurp <questions)\n");
-    wait_until("it has answered", SOON, || nest.has("done"));
-    answered(&nest.read("answers"));
+    wait_until("elvish has written the completions", SOON, || nest.has("done"));
+    assert_completions(&nest.read("answers"));
 }
 
 #[test]
-fn an_unknown_shell_is_64() {
+fn an_unknown_shell_exits_64() {
     Run::without_url(["completions", "tcsh"]).finish().stderr_contains("tcsh").expect_status(64);
 }

@@ -1,8 +1,8 @@
-//! As process 1 of a container, where default actions do not apply, orphans of everybody arrive,
-//! and the end of the process is the end of all.
+//! redlock-run as process 1 of a container: default signal actions do not apply, it adopts all orphans, and its exit
+//! kills every other process.
 //!
-//! (systemd's `KillMode=control-group` sends its TERM to the job and to us, who pass it on: two for
-//! the job. That is for `KillMode=mixed`, and the manual says so.)
+//! (With `KillMode=control-group`, systemd sends TERM to both the job and the wrapper, which forwards it, so the job
+//! gets it twice. The manual therefore recommends `KillMode=mixed`.)
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -19,12 +19,12 @@ use crate::support::wait::SOON;
 use crate::support::{Nest, Process, Run, Running, Server, proc, stalls, tools, wait_until};
 
 /// `redlock-run OPTIONS --key job sh -c SCRIPT` as process 1.
-fn first(server: &Server, nest: &Nest, options: &[&str], script: &str) -> Running {
+fn spawn_as_init(server: &Server, nest: &Nest, options: &[&str], script: &str) -> Running {
     let command = [&[PROGRAM, "--key", KEY][..], options, &["--", "sh", "-c", script]].concat();
     container::init(server, &command).in_dir(nest.dir()).spawn()
 }
 
-/// The wrapper, which is process 1 there.
+/// Finds the wrapper and asserts that it is process 1 in the container.
 #[track_caller]
 fn process_1(nest: &Nest) -> Process {
     let wrapper = nest.one("redlock-run");
@@ -32,14 +32,14 @@ fn process_1(nest: &Nest) -> Process {
     wrapper
 }
 
-/// Sends a signal to process 1 from inside, as `docker exec … kill` does: the kernel protects it
-/// from signals that it has not asked for.
+/// Signals process 1 from inside the container, as `docker exec … kill` does. The kernel drops signals that process 1
+/// does not handle.
 fn signal_from_inside(wrapper: &Process, signal: &str) {
     let target = wrapper.pid.to_string();
     let line = format!("kill -{signal} 1");
     let mut command = Command::new("nsenter");
     let status = command.args(["-t", &target, "-p", "sh", "-c", &line]).status();
-    // Its status says nothing: when process 1 dies of the signal, the kernel ends the shell with it.
+    // The status is ignored: when process 1 exits, the kernel also kills this shell.
     status.expect("nsenter to start");
 }
 
@@ -57,14 +57,14 @@ fn exit_codes_pass_through_process_1() {
     let server = Server::start();
     let nest = Nest::new();
     for code in [0, 1, 42, 75, 127, 255] {
-        first(&server, &nest, &[], &format!("exit {code}")).finish().expect_status(code);
+        spawn_as_init(&server, &nest, &[], &format!("exit {code}")).finish().expect_status(code);
         assert!(!server.redis.exists(KEY));
     }
 }
 
 #[test]
-fn the_death_of_a_job_by_signal_n_is_128_and_n_in_process_1() {
-    if !container::possible("the_death_of_a_job_by_signal_n_is_128_and_n_in_process_1") {
+fn process_1_exits_128_plus_n_when_signal_n_kills_the_job() {
+    if !container::possible("process_1_exits_128_plus_n_when_signal_n_kills_the_job") {
         return;
     }
     let server = Server::start();
@@ -82,7 +82,7 @@ fn the_death_of_a_job_by_signal_n_is_128_and_n_in_process_1() {
     ];
     for signal in signals {
         let script = format!("ulimit -c 0; kill -{signal} $$");
-        first(&server, &nest, &[], &script).finish().expect_status(128 + signal);
+        spawn_as_init(&server, &nest, &[], &script).finish().expect_status(128 + signal);
         assert!(!server.redis.exists(KEY));
     }
 }
@@ -96,7 +96,7 @@ fn signals_to_process_1_end_the_job() {
     for signal in [SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1] {
         let server = Server::start();
         let nest = Nest::new();
-        let mut run = first(&server, &nest, &[], "exec sleep 600");
+        let mut run = spawn_as_init(&server, &nest, &[], "exec sleep 600");
         nest.one("sleep");
         process_1(&nest).signal(signal);
         run.finish().expect_status(128 + signal as i32);
@@ -112,7 +112,7 @@ fn a_job_in_a_container_may_clean_up() {
     let server = Server::start();
     let nest = Nest::new();
     let script = "exec 2>/dev/null; trap 'echo clean; exit 3' TERM; echo ready; while :; do sleep 0.02; done";
-    let mut run = first(&server, &nest, &[], script);
+    let mut run = spawn_as_init(&server, &nest, &[], script);
     run.wait_for_stdout("ready\n");
     process_1(&nest).signal(SIGTERM);
     run.finish().stdout("ready\nclean\n").expect_status(3);
@@ -126,13 +126,13 @@ fn signals_from_inside_the_container_end_the_job() {
     }
     let server = Server::start();
     let nest = Nest::new();
-    let mut run = first(&server, &nest, &[], "exec sleep 600");
+    let mut run = spawn_as_init(&server, &nest, &[], "exec sleep 600");
     nest.one("sleep");
     signal_from_inside(&process_1(&nest), "TERM");
     run.finish().expect_status(143);
 }
 
-/// Before there is a job, no default action would end process 1.
+/// There is no job to forward the signal to yet, and default actions do not apply to process 1.
 #[test]
 fn signals_end_process_1_while_it_waits_for_the_lock() {
     let test = "signals_end_process_1_while_it_waits_for_the_lock";
@@ -144,7 +144,7 @@ fn signals_end_process_1_while_it_waits_for_the_lock() {
     let signals = [("TERM", SIGTERM), ("INT", SIGINT), ("HUP", SIGHUP), ("QUIT", SIGQUIT)];
     for (number, (name, signal)) in signals.into_iter().enumerate() {
         let nest = Nest::new();
-        let mut run = first(&server, &nest, &["-v"], "echo ran");
+        let mut run = spawn_as_init(&server, &nest, &["-v"], "echo ran");
         run.wait_for_stderr("held by");
         let wrapper = process_1(&nest);
         let sent = Instant::now();
@@ -154,7 +154,7 @@ fn signals_end_process_1_while_it_waits_for_the_lock() {
             wrapper.signal(signal);
         }
         let outcome = run.finish();
-        // "At once": a second is for a busy machine.
+        // The exit should be immediate; one second allows for a busy machine.
         stalls::assert_within(&format!("SIG{name}"), sent, Duration::from_secs(1));
         outcome.stderr_contains("held by").expect_status(128 + signal as i32);
         assert!(nest.processes().is_empty());
@@ -169,50 +169,51 @@ fn a_signal_ends_process_1_while_redis_does_not_answer() {
     let server = Server::start();
     let nest = Nest::new();
     server.pause();
-    let mut run = first(&server, &nest, &[], "echo ran");
+    let mut run = spawn_as_init(&server, &nest, &[], "echo ran");
     let wrapper = process_1(&nest);
-    wait_until("it is connected", SOON, || {
+    wait_until("the wrapper has opened a socket", SOON, || {
         proc::open_files(wrapper.pid).iter().any(|(_, to)| to.to_string_lossy().starts_with("socket:"))
     });
     wrapper.signal(SIGTERM);
     let outcome = run.finish();
-    // A clean-up of the attempt on its way may take a command timeout, 1 s.
+    // Undoing the attempt in flight may take one command timeout, 1 s.
     outcome.within(Duration::from_secs(5)).any_output().expect_status(143);
 }
 
 #[test]
-fn two_signals_end_the_hanging_release_of_process_1() {
-    if !container::possible("two_signals_end_the_hanging_release_of_process_1") {
+fn two_signals_abort_a_hanging_release_in_process_1() {
+    if !container::possible("two_signals_abort_a_hanging_release_in_process_1") {
         return;
     }
     let server = Server::start();
     let nest = Nest::new();
     let gate = Gate::new(&server);
-    let mut run = first(&server, &nest, &["--ttl", "60s"], &format!("echo ready; {}; exit 3", gate.wait()));
+    let mut run =
+        spawn_as_init(&server, &nest, &["--ttl", "60s"], &format!("echo ready; {}; exit 3", gate.wait()));
     run.wait_for_stdout("ready\n");
     let wrapper = process_1(&nest);
     let leader = proc::children(guard_of(&wrapper).pid).remove(0);
     server.pause();
     gate.open();
-    // Reaped when the guard is told to end, which is just before the release.
-    wait_until("the job is over", SOON, || leader.stat().is_none());
+    // The guard reaps the leader when the wrapper asks it to exit, just before the release.
+    wait_until("the leader is reaped", SOON, || leader.stat().is_none());
     for _ in 0..2 {
         wrapper.signal(SIGTERM);
-        wait_until("the signal is taken", SOON, || wrapper.is_dead() || pending(&wrapper) == 0);
+        wait_until("the signal is received", SOON, || wrapper.is_dead() || pending_signals(&wrapper) == 0);
     }
     run.finish().stdout("ready\n").stderr_contains("gave up releasing").expect_status(3);
 }
 
-/// The signals that wait to be taken by the process.
-fn pending(process: &Process) -> u64 {
+/// The process's pending signals, as a bit mask.
+fn pending_signals(process: &Process) -> u64 {
     let mask = proc::status_field(process.pid, "ShdPnd").unwrap_or_default();
     u64::from_str_radix(&mask, 16).unwrap_or(0)
 }
 
 /// kelseyhightower/confd#742: zombies until the process table is full.
 #[test]
-fn orphans_of_the_job_are_reaped_and_never_taken_for_it() {
-    if !container::possible("orphans_of_the_job_are_reaped_and_never_taken_for_it") {
+fn orphans_of_the_job_are_reaped_and_do_not_affect_the_exit_status() {
+    if !container::possible("orphans_of_the_job_are_reaped_and_do_not_affect_the_exit_status") {
         return;
     }
     let server = Server::start();
@@ -220,7 +221,7 @@ fn orphans_of_the_job_are_reaped_and_never_taken_for_it() {
     let gate = Gate::new(&server);
     let orphans = "for i in 1 2 3 4 5 6 7 8; do (sh -c \"exit $i\" &); (setsid sh -c \"exit $i\" &); done";
     let script = format!("{orphans}; echo ready; {}; {orphans}; exit 42", gate.wait());
-    let mut run = first(&server, &nest, &[], &script);
+    let mut run = spawn_as_init(&server, &nest, &[], &script);
     run.wait_for_stdout("ready\n");
     let wrapper = process_1(&nest);
     let guard = guard_of(&wrapper);
@@ -229,10 +230,10 @@ fn orphans_of_the_job_are_reaped_and_never_taken_for_it() {
     run.finish().stdout("ready\n").expect_status(42);
 }
 
-/// A first process that reaps nobody: each guard left behind would be a zombie for ever.
+/// Process 1 is `tail`, which never reaps, so any guard left behind would stay a zombie.
 #[test]
-fn a_run_without_a_job_leaves_no_zombie_to_process_1() {
-    let test = "a_run_without_a_job_leaves_no_zombie_to_process_1";
+fn a_run_that_starts_no_job_leaves_no_zombie() {
+    let test = "a_run_that_starts_no_job_leaves_no_zombie";
     if !container::possible(test) || tools::find(test, "nsenter").is_none() {
         return;
     }
@@ -256,8 +257,8 @@ fn a_run_without_a_job_leaves_no_zombie_to_process_1() {
     assert!(zombies(&[&process_1]).is_empty());
 }
 
-/// What others run in the container (`docker exec`, a health check) leaves its orphans to process 1.
-fn leaves_an_orphan(wrapper: &Process, nest: &Nest, orphan: &str) {
+/// Leaves process 1 an orphan that is unrelated to the job, as `docker exec` or a health check can.
+fn spawn_orphan(wrapper: &Process, nest: &Nest, orphan: &str) {
     let target = wrapper.pid.to_string();
     let line = format!("({orphan} &)");
     let run = Run::of("nsenter", ["-t", &target, "-p", "sh", "-c", &line]).in_dir(nest.dir());
@@ -266,64 +267,65 @@ fn leaves_an_orphan(wrapper: &Process, nest: &Nest, orphan: &str) {
 }
 
 #[test]
-fn orphans_of_others_are_reaped_while_the_job_runs() {
-    let test = "orphans_of_others_are_reaped_while_the_job_runs";
+fn unrelated_orphans_are_reaped_while_the_job_runs() {
+    let test = "unrelated_orphans_are_reaped_while_the_job_runs";
     if !container::possible(test) || tools::find(test, "nsenter").is_none() {
         return;
     }
     let server = Server::start();
     let nest = Nest::new();
-    let mut run = first(&server, &nest, &[], "exec tail -f /dev/null");
+    let mut run = spawn_as_init(&server, &nest, &[], "exec tail -f /dev/null");
     let job = nest.one("tail");
     let wrapper = process_1(&nest);
-    leaves_an_orphan(&wrapper, &nest, "sleep 600");
+    spawn_orphan(&wrapper, &nest, "sleep 600");
     let orphan = nest.one("sleep");
-    wait_until("it came to process 1", SOON, || orphan.stat().is_some_and(|stat| stat.ppid == wrapper.pid));
+    wait_until("process 1 adopts the orphan", SOON, || {
+        orphan.stat().is_some_and(|stat| stat.ppid == wrapper.pid)
+    });
     orphan.signal(SIGKILL);
-    wait_until("it was reaped", SOON, || orphan.stat().is_none());
+    wait_until("the orphan is reaped", SOON, || orphan.stat().is_none());
     assert!(!job.is_dead());
     wrapper.signal(SIGTERM);
     run.finish().expect_status(143);
 }
 
 #[test]
-fn orphans_of_others_are_reaped_while_process_1_waits_for_the_lock() {
-    let test = "orphans_of_others_are_reaped_while_process_1_waits_for_the_lock";
+fn unrelated_orphans_are_reaped_while_process_1_waits_for_the_lock() {
+    let test = "unrelated_orphans_are_reaped_while_process_1_waits_for_the_lock";
     if !container::possible(test) || tools::find(test, "nsenter").is_none() {
         return;
     }
     let server = Server::start();
     let nest = Nest::new();
     server.redis.tell(&["SET", KEY, "foreign"]);
-    let mut run = first(&server, &nest, &["-v"], "exit 5");
+    let mut run = spawn_as_init(&server, &nest, &["-v"], "exit 5");
     run.wait_for_stderr("held by");
     let wrapper = process_1(&nest);
-    leaves_an_orphan(&wrapper, &nest, "sleep 600");
+    spawn_orphan(&wrapper, &nest, "sleep 600");
     let orphan = nest.one("sleep");
     orphan.signal(SIGKILL);
-    wait_until("it was reaped", SOON, || orphan.stat().is_none());
+    wait_until("the orphan is reaped", SOON, || orphan.stat().is_none());
     server.redis.tell(&["DEL", KEY]);
     run.finish().any_output().expect_status(5);
 }
 
 #[test]
-fn orphans_of_others_are_not_signalled_with_the_job() {
-    let test = "orphans_of_others_are_not_signalled_with_the_job";
+fn unrelated_orphans_are_not_signalled_with_the_job() {
+    let test = "unrelated_orphans_are_not_signalled_with_the_job";
     if !container::possible(test) || tools::find(test, "nsenter").is_none() {
         return;
     }
-    for guarded in [&[][..], &["--no-guard"][..]] {
+    for guard_option in [&[][..], &["--no-guard"][..]] {
         let server = Server::start();
         let nest = Nest::new();
         let script = "trap 'echo asked' TERM; echo ready; while :; do tail -f /dev/null & wait; done";
-        let options = [&["--ttl", "8s"][..], guarded].concat();
-        let mut run = first(&server, &nest, &options, script);
+        let options = [&["--ttl", "8s"][..], guard_option].concat();
+        let mut run = spawn_as_init(&server, &nest, &options, script);
         run.wait_for_stdout("ready\n");
-        leaves_an_orphan(&process_1(&nest), &nest, WITNESS);
+        spawn_orphan(&process_1(&nest), &nest, WITNESS);
         let witness = nest.one("sleep");
         server.redis.tell(&["DEL", KEY]);
-        // The job has a grace of 2 s now; after that the container is over, and the kernel kills
-        // whatever is in it.
+        // Check during the job's 2 s grace period. After it, process 1 exits and the kernel kills the witness, too.
         run.wait_for_stdout("asked\n");
         untouched(&witness);
         run.finish().any_output().expect_status(79);
@@ -338,17 +340,17 @@ fn the_whole_tree_dies_when_the_guard_is_killed_in_a_container() {
     let server = Server::start();
     let nest = Nest::new();
     let script = "trap '' TERM; sleep 600 & (setsid sleep 600 &) ; exec sleep 600";
-    let mut run = first(&server, &nest, &["--ttl", "60s"], script);
+    let mut run = spawn_as_init(&server, &nest, &["--ttl", "60s"], script);
     let tree = nest.all("sleep", 3);
     guard_of(&process_1(&nest)).signal(SIGKILL);
     held_until_dead(&server, &tree);
     let outcome = run.finish();
     outcome.check(outcome.code() == Some(137), "128 + 9");
     outcome.stderr_contains("guard").expect_status(137);
-    assert!(!server.redis.exists(KEY), "released");
+    assert!(!server.redis.exists(KEY), "the lock must be released");
 }
 
-/// The kernel ends everything in the container with it.
+/// When process 1 dies, the kernel kills every process in the container.
 #[test]
 fn nothing_outlives_a_killed_process_1() {
     if !container::possible("nothing_outlives_a_killed_process_1") {
@@ -357,22 +359,22 @@ fn nothing_outlives_a_killed_process_1() {
     let server = Server::start();
     let nest = Nest::new();
     let script = "trap '' TERM; (env -i setsid sleep 600 &) ; exec sleep 600";
-    let _run = first(&server, &nest, &["--ttl", "3s"], script);
+    let _run = spawn_as_init(&server, &nest, &["--ttl", "3s"], script);
     let tree = nest.all("sleep", 2);
     process_1(&nest).signal(SIGKILL);
-    wait_until("all of it is dead", SOON, || tree.iter().all(Process::is_dead));
-    wait_until("the lease runs out", SOON, || !server.redis.exists(KEY));
+    wait_until("all processes of the job are dead", SOON, || tree.iter().all(Process::is_dead));
+    wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
 }
 
 #[test]
-fn what_a_lost_lock_ends_in_a_container_is_79() {
-    if !container::possible("what_a_lost_lock_ends_in_a_container_is_79") {
+fn a_lost_lock_in_a_container_kills_the_job_and_exits_79() {
+    if !container::possible("a_lost_lock_in_a_container_kills_the_job_and_exits_79") {
         return;
     }
     let server = Server::start();
     let nest = Nest::new();
     let script = "trap '' TERM; (setsid sleep 600 &) ; exec sleep 600";
-    let mut run = first(&server, &nest, &["--ttl", "3s"], script);
+    let mut run = spawn_as_init(&server, &nest, &["--ttl", "3s"], script);
     let tree = nest.all("sleep", 2);
     server.redis.tell(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);

@@ -1,4 +1,4 @@
-//! The main promise under load: one at a time.
+//! Mutual exclusion under load.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -12,25 +12,24 @@ use crate::support::{Run, Server, stalls};
 
 const PROCESSES: usize = 8;
 
-/// 1,000 runs in all; `REDLOCK_RUNS` asks for another number.
+/// The total number of runs: 1,000, or `REDLOCK_RUNS`.
 fn runs() -> usize {
     let wanted = std::env::var("REDLOCK_RUNS").ok();
     wanted.map_or(1000, |count| count.parse().expect("REDLOCK_RUNS is a number"))
 }
 
-/// Adds one to `counter` by reading and writing, which loses counts when two do it at once; a
-/// directory that is there already shows two at once directly.
-const COUNTS: &str = "mkdir inside || echo overlap >> overlaps; read n < counter; \
+/// Increments `counter` non-atomically, so overlapping jobs lose updates. A failed `mkdir` also detects an overlap.
+const INCREMENT: &str = "mkdir inside || echo overlap >> overlaps; read n < counter; \
                       echo $((n + 1)) > counter; rmdir inside";
 
 #[test]
-fn a_counter_behind_the_lock_misses_none_of_a_thousand_runs() {
+fn a_counter_protected_by_the_lock_loses_no_update() {
     let server = Server::start();
     fs::write(server.dir().join("counter"), "0\n").expect("a file");
     let each = runs() / PROCESSES;
     thread::scope(|scope| {
         for _ in 0..PROCESSES {
-            scope.spawn(|| one_after_another(&server, each));
+            scope.spawn(|| run_repeatedly(&server, each));
         }
     });
     let counter = fs::read_to_string(server.dir().join("counter")).expect("the counter");
@@ -38,10 +37,10 @@ fn a_counter_behind_the_lock_misses_none_of_a_thousand_runs() {
     assert!(!server.dir().join("overlaps").exists(), "two jobs at once");
 }
 
-fn one_after_another(server: &Server, times: usize) {
+fn run_repeatedly(server: &Server, times: usize) {
     for _ in 0..times {
         let status = Command::new(PROGRAM)
-            .args(["-q", "--key", KEY, "--", "sh", "-c", COUNTS])
+            .args(["-q", "--key", KEY, "--", "sh", "-c", INCREMENT])
             .env("REDLOCK_RUN_URL", server.url())
             .current_dir(server.dir())
             .stdin(Stdio::null())
@@ -51,22 +50,22 @@ fn one_after_another(server: &Server, times: usize) {
     }
 }
 
-/// discourse/discourse#17886, medusajs/medusa#15143: polling that eats the server.
+/// discourse/discourse#17886, medusajs/medusa#15143: polling overloads the server.
 #[test]
-fn a_crowd_of_waiters_gets_through_without_a_storm_of_requests() {
+fn many_waiters_all_get_the_lock_without_flooding_redis() {
     let server = Server::start();
-    let crowd = 60;
-    let mut runs: Vec<_> = (0..crowd)
+    let waiters = 60;
+    let mut runs: Vec<_> = (0..waiters)
         .map(|_| Run::on(&server, ["-q", "-w", "60s", "--key", KEY, "sleep", "0.02"]).spawn())
         .collect();
     for run in &mut runs {
-        let status = wait_for("each gets its turn", SOON * 3, || run.status());
+        let status = wait_for("the run exits", SOON * 3, || run.status());
         assert!(status.success(), "{status}");
     }
     let requests = server.redis.calls("eval") + server.redis.calls("blpop");
-    // The failed first try, acquire and release are 3 each, and a pair is one per baton; while it waits,
-    // at most a pair every 0.75 s.
-    let pairs = waits_within(runs[0].started().elapsed());
-    assert!(requests <= crowd * (5 + 2 * pairs), "{requests} requests for {crowd} waiters");
-    stalls::assert_within("all of them", runs[0].started(), Duration::from_secs(60));
+    // Each run needs 3 requests (failed first attempt, acquire, release) and 2 for its wake-up. While it waits, it
+    // sends at most 2 more every 0.75 s.
+    let waits = waits_within(runs[0].started().elapsed());
+    assert!(requests <= waiters * (5 + 2 * waits), "{requests} requests for {waiters} waiters");
+    stalls::assert_within("all runs", runs[0].started(), Duration::from_secs(60));
 }

@@ -8,8 +8,8 @@ use crate::support::nest::make_accessible;
 use crate::support::wait::stays;
 use crate::support::{Nest, Run, Server, borrowed, container, tools, trials, wait_until};
 
-/// Gives cron a system of its own: no other crontabs, and a sendmail that keeps what it gets.
-const SYSTEM: &str = r#"
+/// Starts cron in isolation: with no other crontabs, and with a sendmail that saves mails to a file.
+const ISOLATED_CRON: &str = r#"
 mount -t tmpfs none /var/spool && mount -t tmpfs none /run && mount -t tmpfs none /usr/sbin || exit
 if [ -d /etc/cron.d ]; then mount -t tmpfs none /etc/cron.d || exit; fi
 if [ -e /etc/crontab ]; then mount --bind /dev/null /etc/crontab || exit; fi
@@ -24,8 +24,8 @@ exec "$2" -f
 "#;
 
 #[test]
-fn two_hosts_with_one_line_make_one_run_a_minute_and_no_mail() {
-    let test = "two_hosts_with_one_line_make_one_run_a_minute_and_no_mail";
+fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
+    let test = "the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail";
     if !tools::root(test) || !container::possible(test) {
         return;
     }
@@ -39,9 +39,9 @@ fn two_hosts_with_one_line_make_one_run_a_minute_and_no_mail() {
     let settings = format!("REDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\n", server.tcp_url());
     let line = format!("{program} --once-per 1m --key report -- {dir}/report");
     nest.script("daemon", &format!("{settings}* * * * * {line}\n"));
-    // Its clock is late. It also has a job that is worth a mail, so that a mail would be seen.
+    // This host's clock is 2 s late. Its second job prints output, which proves that mails are captured.
     nest.script("bin", &format!("{settings}* * * * * sleep 2; {line}\n* * * * * echo 'a word'\n"));
-    let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", SYSTEM, "sh"];
+    let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
     let run = Run::of("unshare", args.map(Into::into).into_iter().chain([nest.dir().into(), cron]));
     let mut cron = run.in_dir(nest.dir()).spawn();
     let lines = |name: &str, with: &str| {
@@ -49,12 +49,12 @@ fn two_hosts_with_one_line_make_one_run_a_minute_and_no_mail() {
         text.lines().filter(|line| line.contains(with)).count()
     };
     for minute in 1..=trials(1).min(3) as usize {
-        wait_until("a minute is over", Duration::from_secs(70), || {
+        wait_until("cron has sent this minute's mail", Duration::from_secs(70), || {
             assert!(cron.status().is_none(), "{}", cron.stderr_so_far());
             lines("mails", "Subject:") >= minute
         });
-        // The other host comes within this time.
-        stays("one run", Duration::from_secs(5), || lines("runs", "ran") <= minute);
+        // The late host starts its run within this time.
+        stays("only one run per minute", Duration::from_secs(5), || lines("runs", "ran") <= minute);
         assert_eq!(lines("runs", "ran"), minute);
         let mails = nest.read("mails");
         assert!(mails.matches("Subject:").count() == minute && !mails.contains("redlock-run"), "{mails}");

@@ -1,5 +1,5 @@
-//! The one promise that is a time limit: whatever happens to Redis, a job that ignores TERM is
-//! dead before the lease ends. Trials at random moments, 5 of each fault, or `REDLOCK_TRIALS`.
+//! Whatever happens to Redis, a job that ignores TERM is dead before its lease ends. Each fault is injected at random
+//! moments, in 5 trials or `REDLOCK_TRIALS`.
 
 use std::sync::Mutex;
 use std::thread;
@@ -10,44 +10,45 @@ use crate::support::lease::{end_of_lease, last_seen_alive};
 use crate::support::wait::SOON;
 use crate::support::{Mode, Proxy, Server, side_by_side, stalls, trials, wait_until};
 
-/// With 3 s: drift 32 ms, margin 75 ms, grace 750 ms. Extended every
+/// With 3 s: drift 32 ms, margin 75 ms, grace 750 ms. Renewed every
 /// (3000 − 32 − 75 − 750) / 3 = 714 ms; KILL 107 ms before the lease ends.
 const TTL: &str = "3s";
 const LEASE: Duration = Duration::from_secs(3);
-const EXTENDED_EVERY: Duration = Duration::from_millis(714);
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(714);
 const KILLED_BEFORE: Duration = Duration::from_millis(107);
-/// So near to the next extension it may be that one that was on its way.
-const CLOSE: Duration = Duration::from_millis(50);
+/// This close to the next renewal, its request may already be in flight.
+const RENEWAL_WINDOW: Duration = Duration::from_millis(50);
 
-/// One of four quarters of the time between two extensions, plus up to one of its sixteenths.
-fn some_moment(trial: u32) -> Duration {
-    let noise = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").subsec_nanos() % 16;
-    EXTENDED_EVERY * (trial % 4 * 16 + noise) / 80
+/// A delay within the first four fifths of the renewal interval: `trial` selects the fifth, and the rest is random.
+fn fault_delay(trial: u32) -> Duration {
+    let noise = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").subsec_nanos() % 16;
+    RENEWAL_INTERVAL * (trial % 4 * 16 + noise) / 80
 }
 
-/// What one trial came to.
+/// The result of one trial.
 enum Verdict {
-    /// Dead so long before the end of its lease.
+    /// The job was dead this long before its lease ended.
     InTime(Duration),
-    /// Late, but by no more than the machine itself stood still: proves nothing.
-    Stalled,
+    /// A machine stall explains the job's late death, or the fault came too close to a renewal.
+    Inconclusive,
 }
 
-/// Runs trials of one fault until enough have a verdict; at most every second may have none.
-fn all_trials(name: &str, fault: fn(&mut Server, &Proxy)) {
-    let (margins, mut begun) = (Mutex::new(Vec::new()), 0);
-    let judged = || u32::try_from(margins.lock().expect("a list").len()).expect("a few");
-    while judged() < trials(5) {
-        assert!(begun <= 2 * trials(5), "{name}: the machine stands still too often to judge");
-        let missing = trials(5) - judged();
-        side_by_side(missing, |number| match trial(begun + number, fault) {
-            Verdict::InTime(margin) => margins.lock().expect("a list").push(margin),
-            Verdict::Stalled => {}
+/// Runs trials of one fault until enough are conclusive. About half of them may be inconclusive.
+fn run_trials(name: &str, fault: fn(&mut Server, &Proxy)) {
+    let (margins, mut started) = (Mutex::new(Vec::new()), 0);
+    let conclusive =
+        || u32::try_from(margins.lock().expect("an unpoisoned mutex").len()).expect("a small count");
+    while conclusive() < trials(5) {
+        assert!(started <= 2 * trials(5), "{name}: too many trials are inconclusive");
+        let missing = trials(5) - conclusive();
+        side_by_side(missing, |number| match trial(started + number, fault) {
+            Verdict::InTime(margin) => margins.lock().expect("an unpoisoned mutex").push(margin),
+            Verdict::Inconclusive => {}
         });
-        begun += missing;
+        started += missing;
     }
-    let worst = margins.into_inner().expect("a list").into_iter().min();
-    println!("{name}: {begun} trials, worst margin {worst:?}");
+    let worst = margins.into_inner().expect("an unpoisoned mutex").into_iter().min();
+    println!("{name}: {started} trials, worst margin {worst:?}");
 }
 
 fn trial(number: u32, fault: fn(&mut Server, &Proxy)) -> Verdict {
@@ -57,18 +58,17 @@ fn trial(number: u32, fault: fn(&mut Server, &Proxy)) -> Verdict {
     let mut run = run.spawn();
     let job = run.job();
     let first = end_of_lease(&server);
-    wait_until("it is extended", SOON, || end_of_lease(&server) > first);
-    // The faults' moments are spread over the time between two extensions, at most four fifths
-    // of it, so that the lease's end as read now is the last one granted.
-    thread::sleep(some_moment(number));
+    wait_until("the lease is renewed", SOON, || end_of_lease(&server) > first);
+    // The fault comes before the next renewal, so `end` is the end of the last lease granted.
+    thread::sleep(fault_delay(number));
     let end = end_of_lease(&server);
     fault(&mut server, &proxy);
-    // A fault that is late may meet a lease that was extended once more.
-    let is_last = SystemTime::now() + CLOSE < end - LEASE + EXTENDED_EVERY;
+    // If the fault was delayed, the lease may have been renewed once more.
+    let is_last = SystemTime::now() + RENEWAL_WINDOW < end - LEASE + RENEWAL_INTERVAL;
     let alive = last_seen_alive(&[job]);
     run.finish().any_output().within(Duration::from_secs(30)).expect_status(79);
-    assert!(run.processes().is_empty(), "something of the job is left");
-    if is_last { judge(end, alive) } else { Verdict::Stalled }
+    assert!(run.processes().is_empty(), "a process of the job survived");
+    if is_last { judge(end, alive) } else { Verdict::Inconclusive }
 }
 
 fn judge(end: SystemTime, alive: SystemTime) -> Verdict {
@@ -77,31 +77,31 @@ fn judge(end: SystemTime, alive: SystemTime) -> Verdict {
         Err(late) => late.duration(),
     };
     let stalled = stalls::between(end - KILLED_BEFORE, alive);
-    println!("alive {late:?} after the lease's end; the machine stood still for {stalled:?}");
-    assert!(late <= stalled, "alive {late:?} after the lease's end, of which {stalled:?} are the machine's");
-    Verdict::Stalled
+    println!("alive {late:?} after the lease's end; the machine stalled for {stalled:?}");
+    assert!(late <= stalled, "alive {late:?} after the lease's end; stalls explain only {stalled:?}");
+    Verdict::Inconclusive
 }
 
 #[test]
 fn the_job_is_dead_before_the_lease_ends_when_redis_is_stopped() {
-    all_trials("stopped", |server, _| server.pause());
+    run_trials("stopped", |server, _| server.pause());
 }
 
 #[test]
 fn the_job_is_dead_before_the_lease_ends_when_redis_is_killed() {
-    all_trials("killed", |server, _| server.kill());
+    run_trials("killed", |server, _| server.kill());
 }
 
 #[test]
-fn the_job_is_dead_before_the_lease_ends_in_a_black_hole() {
-    all_trials("black hole", |_, proxy| proxy.set(Mode::BlackHole));
+fn the_job_is_dead_before_the_lease_ends_when_all_traffic_is_dropped() {
+    run_trials("black hole", |_, proxy| proxy.set(Mode::BlackHole));
 }
 
-/// One byte in 400 ms: each system call succeeds in time, but no answer of an extension
-/// (`:1` and a line end, 4 bytes) is whole within the second it is given.
+/// One byte every 400 ms: each read succeeds in time, but the 4-byte reply to a renewal (`:1\r\n`) is never complete
+/// within its timeout of 1 s.
 #[test]
 fn the_job_is_dead_before_the_lease_ends_when_replies_trickle() {
-    all_trials("trickle", |_, proxy| {
+    run_trials("trickle", |_, proxy| {
         proxy.set(Mode::Trickle(Duration::from_millis(400)));
     });
 }

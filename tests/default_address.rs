@@ -1,4 +1,4 @@
-//! A run that is told of no Redis uses the one on its own host, which other hosts do not share.
+//! Without a configured address, a run uses the Redis on its own host, which other hosts do not share.
 
 use std::fs;
 use std::path::Path;
@@ -9,87 +9,86 @@ use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
 use crate::support::{Nest, Outcome, Run, Server, host, tools, wait_until};
 
-/// What is said then.
-const TOLD: &str = "redlock-run: no Redis is named: using redis://127.0.0.1:6379/0 on this host, which other hosts do not share\n\
+const WARNING: &str = "redlock-run: no Redis is named: using redis://127.0.0.1:6379/0 on this host, which other hosts do not share\n\
     redlock-run:   hint: set REDLOCK_RUN_URL=redis://HOST, for all runs in /etc/redlock-run.conf\n";
 
-/// A Redis at the default address, of the host that this is called on.
-fn own_redis() -> Server {
+/// Starts a Redis at the default address of the current simulated host.
+fn local_redis() -> Server {
     Server::start_with(&["--port", "6379"])
 }
 
 #[test]
-fn it_is_told_once_redis_has_answered_unless_the_address_is_named() {
-    if !host::possible("it_is_told_once_redis_has_answered_unless_the_address_is_named") {
+fn a_run_warns_when_it_falls_back_to_the_default_address() {
+    if !host::possible("a_run_warns_when_it_falls_back_to_the_default_address") {
         return;
     }
     host::on_another_host(|| {
-        let _redis = own_redis();
+        let _redis = local_redis();
         let run = |options: &[&str], job: &[&str]| {
             Run::without_url([&["--key", KEY], options, &["--"], job].concat())
         };
-        run(&[], &["echo", "ran"]).finish().stdout("ran\n").stderr(TOLD).expect_status(0);
+        run(&[], &["echo", "ran"]).finish().stdout("ran\n").stderr(WARNING).expect_status(0);
         run(&["-q"], &["true"]).finish().expect_status(0);
         run(&["-u", "127.0.0.1"], &["true"]).finish().expect_status(0);
         run(&[], &["true"]).env("REDIS_URL", "redis://127.0.0.1:6379/0").finish().expect_status(0);
         let line = "redlock-run --key job -- echo ran; echo over";
         let mut pty = Pty::spawn(Run::of("sh", ["-c", line]).into_command());
         let seen = pty.read_until("over\r\n").replace('\r', "");
-        assert!(seen.contains(TOLD) && seen.contains("ran\n"), "{seen}");
+        assert!(seen.contains(WARNING) && seen.contains("ran\n"), "{seen}");
         let mut holder = run(&["-q"], &["sh", "-c", SLEEPS]).spawn();
         holder.job();
-        run(&["-n", "-E", "0"], &["true"]).finish().stderr(TOLD).expect_status(0);
+        run(&["-n", "-E", "0"], &["true"]).finish().stderr(WARNING).expect_status(0);
     });
 }
 
 #[test]
-fn what_steps_share_a_lock_or_ask_for_one_hear_of_it_too() {
-    if !host::possible("what_steps_share_a_lock_or_ask_for_one_hear_of_it_too") {
+fn acquire_status_and_release_warn_too() {
+    if !host::possible("acquire_status_and_release_warn_too") {
         return;
     }
     host::on_another_host(|| {
-        let _redis = own_redis();
+        let _redis = local_redis();
         let run = |args: &[&str]| Run::without_url(args).finish();
-        let taken = run(&["acquire", "--ttl", "1m", KEY]);
-        let token = taken.stdout_text();
-        taken.stdout(&token).stderr(TOLD).expect_status(0);
-        run(&["status", KEY]).stdout_contains("held").stderr(TOLD).expect_status(0);
-        run(&["release", "--token", token.trim(), KEY]).stderr(TOLD).expect_status(0);
+        let acquired = run(&["acquire", "--ttl", "1m", KEY]);
+        let token = acquired.stdout_text();
+        acquired.stdout(&token).stderr(WARNING).expect_status(0);
+        run(&["status", KEY]).stdout_contains("held").stderr(WARNING).expect_status(0);
+        run(&["release", "--token", token.trim(), KEY]).stderr(WARNING).expect_status(0);
     });
 }
 
-/// Somebody may have named a Redis in the shell from which sudo was called: the lock would be another one.
+/// sudo may have dropped the caller's `REDLOCK_RUN_URL`. The run would then lock on the wrong server.
 #[test]
-fn under_sudo_or_su_it_is_not_used_and_the_cure_is_told() {
-    if !host::possible("under_sudo_or_su_it_is_not_used_and_the_cure_is_told") {
+fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
+    if !host::possible("under_sudo_or_su_the_default_address_is_refused_with_a_hint") {
         return;
     }
     host::on_another_host(|| {
-        let redis = own_redis();
+        let redis = local_redis();
         let run = |args: &[&str]| Run::without_url([args, &["--key", KEY, "--", "echo", "ran"]].concat());
-        let refused = |run: Run, cure: &str| {
-            run.finish().stderr_contains("no Redis is named").stderr_contains(cure).expect_status(78);
+        let refused = |run: Run, hint: &str| {
+            run.finish().stderr_contains("no Redis is named").stderr_contains(hint).expect_status(78);
         };
         for name in ["SUDO_USER", "SUDO_COMMAND", "DOAS_USER"] {
-            let cure = if name == "DOAS_USER" {
+            let hint = if name == "DOAS_USER" {
                 "/etc/redlock-run.conf"
             } else {
                 "sudo --preserve-env=REDLOCK_RUN_URL"
             };
-            refused(run(&[]).env(name, "somebody"), cure);
+            refused(run(&[]).env(name, "somebody"), hint);
         }
         let ran = |run: Run| run.finish().stdout("ran\n").expect_status(0);
         ran(run(&["--url", "127.0.0.1"]).env("SUDO_USER", "somebody"));
         ran(run(&[]).env("REDIS_URL", redis.url()).env("SUDO_USER", "somebody"));
-        if !tools::root("… the rest of it, with su") {
+        if !tools::root("the su cases of the default address") {
             return;
         }
         let line = format!("REDLOCK_RUN_CONFIG=/dev/null {PROGRAM} --key {KEY} -- echo ran");
         let su = |login: &[&str]| Run::of("su", [login, &["root", "-c", &line]].concat());
         refused(su(&["-"]).env("REDLOCK_RUN_URL", redis.url()), "su --whitelist-environment=REDLOCK_RUN_URL");
-        // Without the `-`, su takes nothing away.
+        // Without `-`, su keeps the environment.
         ran(su(&[]).env("REDLOCK_RUN_URL", redis.url()));
-        su(&[]).finish().stdout("ran\n").stderr(TOLD).expect_status(0);
+        su(&[]).finish().stdout("ran\n").stderr(WARNING).expect_status(0);
     });
 }
 
@@ -97,14 +96,13 @@ fn under_sudo_or_su_it_is_not_used_and_the_cure_is_told() {
 fn crontab_line(job: &Path) -> String {
     let readme = include_str!("../README.md");
     let line = readme.lines().find(|line| line.starts_with("0 3 * * *")).expect("a crontab");
-    let (_, options) = line.split_once("redlock-run ").expect("a run of ours");
-    let options = options.strip_suffix("backup").expect("its job");
+    let (_, options) = line.split_once("redlock-run ").expect("a redlock-run command");
+    let options = options.strip_suffix("backup").expect("the job at the end of the line");
     format!("redlock-run {options}{}", job.display())
 }
 
-/// Runs the README's crontab line on two hosts at a time, which have a Redis of their own each. `SHARED` in
-/// the settings is the address of one that both can reach. Returns how the runs ended, and how many had
-/// their job.
+/// Runs the README's crontab line on two hosts at once, each with a local Redis. `SHARED` in `settings` stands for the
+/// address of a Redis that both can reach. Returns the outcomes and how many times the job ran.
 fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
     let shared = Server::start();
     let nest = Nest::new();
@@ -119,13 +117,15 @@ fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
     };
     let jobs = || fs::read_to_string(nest.dir().join("jobs")).unwrap_or_default().lines().count();
     host::on_another_host(|| {
-        let _redis = own_redis();
+        let _redis = local_redis();
         let mut first = cron();
         wait_until("the first host runs the job", SOON, || jobs() == 1);
         let second = host::on_another_host(|| {
-            let _redis = own_redis();
+            let _redis = local_redis();
             let mut second = cron();
-            wait_until("the second host runs it or stands by", SOON, || jobs() == 2 || shared.waiters() == 1);
+            wait_until("the second host runs the job or waits", SOON, || {
+                jobs() == 2 || shared.waiters() == 1
+            });
             gate.open();
             second.finish()
         });
@@ -134,20 +134,20 @@ fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
 }
 
 #[test]
-fn on_two_hosts_with_a_redis_each_both_run_the_job_and_say_why() {
-    if !host::possible("on_two_hosts_with_a_redis_each_both_run_the_job_and_say_why") {
+fn two_hosts_with_a_local_redis_each_both_run_the_job_and_warn() {
+    if !host::possible("two_hosts_with_a_local_redis_each_both_run_the_job_and_warn") {
         return;
     }
     let (runs, jobs) = on_two_hosts("");
     for run in runs {
-        run.stderr(TOLD).expect_status(0);
+        run.stderr(WARNING).expect_status(0);
     }
     assert_eq!(jobs, 2);
 }
 
 #[test]
-fn two_hosts_with_the_same_settings_file_run_the_job_once_and_say_nothing() {
-    if !host::possible("two_hosts_with_the_same_settings_file_run_the_job_once_and_say_nothing") {
+fn two_hosts_with_the_same_settings_file_run_the_job_once_silently() {
+    if !host::possible("two_hosts_with_the_same_settings_file_run_the_job_once_silently") {
         return;
     }
     let (runs, jobs) = on_two_hosts("REDLOCK_RUN_URL=SHARED\n");

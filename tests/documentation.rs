@@ -1,4 +1,4 @@
-//! Every command of the documentation, as its reader pastes it; and that each thing can be looked up.
+//! Runs every command in the documentation, and checks that links work and the reference is complete.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use crate::support::{Nest, Outcome, Run, Server, tools};
 
 const HOME: &str = env!("CARGO_MANIFEST_DIR");
 
-/// What the commands call besides redlock-run. These note that they were called; `make` only has to know its targets.
-const JOBS: [&str; 18] = [
+/// Other programs that the commands call. Each is replaced by a stub that logs the call.
+const STUBS: [&str; 18] = [
     "bin/backup",
     "bin/report",
     "bin/mail",
@@ -30,15 +30,15 @@ const JOBS: [&str; 18] = [
     "restart-worker",
 ];
 
-/// Programs that run a job or answer, and that not every machine has.
-const RUNNERS: [(&str, &str); 4] = [
+/// Stand-ins for programs that may not be installed, and that must run a command or print something.
+const STAND_INS: [(&str, &str); 4] = [
     ("git", "echo 1798125124"),
     ("sudo", "exec \"$@\""),
     ("chronic", "shift; output=$(\"$@\" 2>&1) || { code=$?; echo \"$output\"; exit $code; }"),
     ("systemd-cat", "shift 2; exec \"$@\""),
 ];
 
-/// A block of a file, with the word behind its fence.
+/// A fenced code block: its language and its text.
 type Block = (String, String);
 
 fn blocks(text: &str) -> Vec<Block> {
@@ -49,7 +49,7 @@ fn blocks(text: &str) -> Vec<Block> {
         .collect()
 }
 
-/// The pages that a reader is led to, with their texts.
+/// The path and text of each documentation page.
 fn pages() -> Vec<(PathBuf, String)> {
     let docs = fs::read_dir(Path::new(HOME).join("docs")).expect("docs/");
     let docs = docs.map(|entry| entry.expect("a file").path());
@@ -59,7 +59,7 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.map(|path| (path.clone(), fs::read_to_string(path).expect("a page"))).collect()
 }
 
-/// A reader's surroundings: programs of his own, and a Redis.
+/// The environment in which a reader pastes commands: stub programs and a Redis.
 struct Reader {
     nest: Nest,
     server: Server,
@@ -70,12 +70,13 @@ impl Reader {
         let (nest, server) = (Nest::new(), Server::start_on_port(&[]));
         fs::create_dir(nest.dir().join("bin")).expect("a directory");
         let put = |name: &str, text: &str| write_executable(&nest.dir().join(name), text, 0o755);
-        for job in JOBS {
+        for job in STUBS {
             put(job, &format!("#!/bin/sh\necho {job} >>{}/called\n", nest.dir().display()));
         }
-        for (name, script) in RUNNERS {
+        for (name, script) in STAND_INS {
             put(&format!("bin/{name}"), &format!("#!/bin/sh\n{script}\n"));
         }
+        // A dry run: it only checks that the targets exist.
         put("bin/make", &format!("#!/bin/sh\nexec /usr/bin/make -n -C {HOME} \"$@\" >/dev/null\n"));
         put(
             "bin/redis-cli",
@@ -92,7 +93,7 @@ impl Reader {
         let mut lines = lines.replace("sleep 600", "nap 600").replace("pgrep -x sleep", "pgrep -x nap");
         lines = lines.replace("--splay 30s", "--splay 1s");
         for name in ["redis1", "redis2", "redis3"] {
-            // One of three is enough to be told that it is not alone.
+            // There is only one server, so it replaces all three addresses.
             lines =
                 lines.replace(&format!("--url {name} "), if name == "redis1" { "--url $URL " } else { "" });
         }
@@ -104,7 +105,7 @@ impl Reader {
             .finish()
     }
 
-    /// What was called since the last time.
+    /// Returns and clears the log of stub calls.
     fn calls(&self) -> Vec<String> {
         let file = self.nest.dir().join("called");
         let called = fs::read_to_string(&file).unwrap_or_default();
@@ -122,11 +123,11 @@ fn every_command_works_when_pasted() {
         for (kind, lines) in blocks(&text) {
             let reader = Reader::new();
             match kind.as_str() {
-                "sh" => pasted(&reader, &lines),
+                "sh" => check_shell_block(&reader, &lines),
                 "crontab" => lines.lines().filter(|line| line.contains('*')).for_each(|entry| {
-                    on_two_hosts(&reader, entry);
+                    check_crontab_entry(&reader, entry);
                 }),
-                "ini" => accepted(&reader, &lines),
+                "ini" => check_settings_block(&reader, &lines),
                 "console" => {
                     for command in lines.lines().filter_map(|line| line.strip_prefix("$ ")) {
                         let outcome = reader.run(command);
@@ -139,18 +140,18 @@ fn every_command_works_when_pasted() {
                         reader.server.redis.tell(&line.split_whitespace().collect::<Vec<_>>());
                     }
                 }
-                other => panic!("{}: who runs a block of {other}?", file.display()),
+                other => panic!("{}: no check for code blocks of type {other}", file.display()),
             }
         }
     }
 }
 
-fn pasted(reader: &Reader, lines: &str) {
+fn check_shell_block(reader: &Reader, lines: &str) {
     if lines.contains("pgrep") && tools::find("a block with pgrep", "pgrep").is_none() {
         return;
     }
     let outcome = reader.run(lines);
-    // pgrep(1) finds nothing.
+    // pgrep(1) must find nothing, so it exits 1.
     let status = i32::from(lines.contains("pgrep"));
     if lines.contains("ran, once") {
         outcome.check(outcome.stdout_text() == "ran\n", "one run");
@@ -158,11 +159,12 @@ fn pasted(reader: &Reader, lines: &str) {
     outcome.any_output().expect_status(status);
 }
 
-/// Runs a crontab's entry as two hosts do. What it runs once per tick is called once, with no word to mail.
-fn on_two_hosts(reader: &Reader, entry: &str) {
+/// Runs a crontab entry twice, as two hosts would. With `--once-per` the job must run once. There must be no output,
+/// because cron would mail it.
+fn check_crontab_entry(reader: &Reader, entry: &str) {
     let command = entry.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
     if !command.contains("--once-per") {
-        // It looks at the jobs, and tells somebody that all is well.
+        // A monitoring entry: it needs successful runs to report on.
         reader.run("for key in nightly report; do redlock-run --key $key -- true; done").expect_status(0);
     }
     for _ in 0..2 {
@@ -173,7 +175,7 @@ fn on_two_hosts(reader: &Reader, entry: &str) {
     assert!(command.contains(&calls[0]), "{command}: {calls:?}");
 }
 
-fn accepted(reader: &Reader, lines: &str) {
+fn check_settings_block(reader: &Reader, lines: &str) {
     let settings = lines.replace("redis.example.com:6379", &format!("127.0.0.1:{}", reader.server.port()));
     reader.nest.script("settings", &settings);
     let run = Run::without_url(["--key", "job", "echo", "ran"]);
@@ -181,14 +183,14 @@ fn accepted(reader: &Reader, lines: &str) {
     run.finish().stdout("ran\n").expect_status(0);
 }
 
-/// A heading's address, as GitHub makes it.
+/// The anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim().to_lowercase().replace(' ', "-");
     kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn no_relative_link_is_broken() {
     links_lead_somewhere(pages().into_iter().map(|(file, _)| file));
 }
 
@@ -210,9 +212,9 @@ pub(crate) fn links_lead_somewhere(pages: impl IntoIterator<Item = PathBuf>) {
     }
 }
 
-/// What the program says of itself stands in the reference, too.
+/// docs/options.md must cover the options in `--help` and the variables in the manual page.
 #[test]
-fn every_option_variable_and_status_can_be_looked_up() {
+fn every_option_variable_and_status_is_documented() {
     let printed = |args: &[&str]| {
         let outcome = Run::without_url(args).finish();
         let text = outcome.stdout_text();
@@ -220,13 +222,13 @@ fn every_option_variable_and_status_can_be_looked_up() {
         text
     };
     let options = fs::read_to_string(Path::new(HOME).join("docs/options.md")).expect("a page");
-    // Without the marks of its fonts.
+    // Strip the roff font escapes.
     let manual =
         ["\\fR", "\\fB", "\\fI"].iter().fold(printed(&["man"]), |text, font| text.replace(font, " "));
     let (help, manual) = (printed(&["--help"]), manual.replace('\\', ""));
-    let is_in_a_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let is_word_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let words = |text: &str| -> Vec<String> {
-        text.split(|c| !is_in_a_word(c)).map(|word| word.trim_end_matches('_').to_owned()).collect()
+        text.split(|c| !is_word_char(c)).map(|word| word.trim_end_matches('_').to_owned()).collect()
     };
     let known = words(&options);
     let defined = help.lines().map(str::trim_start).filter(|line| line.starts_with('-'));
@@ -239,7 +241,7 @@ fn every_option_variable_and_status_can_be_looked_up() {
     for word in all {
         assert!(known.contains(&word), "docs/options.md does not explain {word}");
     }
-    let (_, statuses) = options.split_once("## Exit status").expect("its section");
+    let (_, statuses) = options.split_once("## Exit status").expect("the exit status section");
     for status in [64, 69, 70, 71, 75, 76, 77, 78, 79, 126, 127] {
         assert!(words(statuses).contains(&status.to_string()), "{status}");
     }

@@ -1,14 +1,14 @@
-//! Bad input: one line, a hint, the right status; nothing taken, no panic, no password shown.
+//! Bad input gives one error line, hints and the right status. It never takes a lock, panics or shows a password.
 
 use std::time::Duration;
 
 use crate::support::jobs::KEY;
 use crate::support::{Run, Server};
 
-/// What stands in every password here, and must never stand in any output.
+/// Part of every password in this file. It must never appear in the output.
 const SECRET: &str = "S3cret";
 
-/// Asserts the form that every refusal of bad input has.
+/// Asserts that `run` exits with `status` and a well-formed error that contains all `parts`.
 #[track_caller]
 fn refused(server: &Server, run: Run, status: i32, parts: &[&str]) {
     let mut outcome = run.finish().within(Duration::from_secs(10));
@@ -16,25 +16,25 @@ fn refused(server: &Server, run: Run, status: i32, parts: &[&str]) {
     outcome.check(!text.contains(SECRET), "no password");
     outcome.check(!text.contains("panicked"), "no panic");
     let lines: Vec<&str> = text.lines().collect();
-    let are_ours = lines.iter().all(|line| line.starts_with("redlock-run: "));
-    outcome.check(are_ours && !lines.is_empty(), "lines that begin with redlock-run:");
+    let have_prefix = lines.iter().all(|line| line.starts_with("redlock-run: "));
+    outcome.check(have_prefix && !lines.is_empty(), "lines that begin with redlock-run:");
     let are_hints = lines[1..].iter().all(|line| line.contains("  hint: "));
     outcome.check(are_hints && lines.len() <= 3, "one line, and hints after it");
     for part in parts {
         outcome = outcome.stderr_contains(part);
     }
     outcome.stderr_contains("redlock-run: ").expect_status(status);
-    assert_eq!(server.redis.calls("eval"), 0, "nothing is taken");
+    assert_eq!(server.redis.calls("eval"), 0, "no lock may be requested");
 }
 
-/// Options before `-- true`, with the key given.
+/// `redlock-run --key job OPTIONS -- true`.
 fn with_options(server: &Server, options: &[&str]) -> Run {
     let args = ["--key", KEY].iter().chain(options).chain(&["--", "true"]);
     Run::on(server, args)
 }
 
 #[test]
-fn a_value_that_cannot_be_read_or_is_out_of_range_is_64() {
+fn an_invalid_or_out_of_range_value_exits_64() {
     let server = Server::start();
     let table: &[(&[&str], &[&str])] = &[
         (&["--ttl", "0"], &["--ttl", "'0'"]),
@@ -72,7 +72,7 @@ fn a_value_that_cannot_be_read_or_is_out_of_range_is_64() {
 }
 
 #[test]
-fn an_empty_or_missing_key_is_64() {
+fn an_empty_or_missing_key_exits_64() {
     let server = Server::start();
     refused(&server, Run::on(&server, ["--key", "", "true"]), 64, &["key"]);
     refused(&server, Run::on(&server, ["--key=", "true"]), 64, &["key"]);
@@ -80,14 +80,14 @@ fn an_empty_or_missing_key_is_64() {
 }
 
 #[test]
-fn a_missing_command_is_64() {
+fn a_missing_command_exits_64() {
     let server = Server::start();
     refused(&server, Run::on(&server, ["--key", KEY]), 64, &["command"]);
     refused(&server, Run::on(&server, ["--key", KEY, "--"]), 64, &["command"]);
 }
 
 #[test]
-fn a_url_that_cannot_be_read_is_64_and_shows_no_password() {
+fn an_invalid_url_exits_64_and_shows_no_password() {
     let server = Server::start();
     let table = [
         ("redis://:S3cret#x@127.0.0.1:6379", "%23"),
@@ -113,7 +113,7 @@ fn a_url_that_cannot_be_read_is_64_and_shows_no_password() {
 }
 
 #[test]
-fn a_user_name_where_the_password_belongs_is_pointed_out() {
+fn a_url_with_a_user_but_no_password_exits_78_with_a_hint() {
     let server = Server::start();
     // redis-rs takes this for a user without a password and sends no AUTH at all.
     let run = with_options(&server, &["--url", "redis://S3cret@127.0.0.1:6379"]);
@@ -121,7 +121,7 @@ fn a_user_name_where_the_password_belongs_is_pointed_out() {
 }
 
 #[test]
-fn options_that_contradict_each_other_are_78() {
+fn conflicting_options_or_a_missing_password_file_exit_78() {
     let server = Server::start();
     refused(&server, with_options(&server, &["-n", "-w", "5"]), 78, &["-n", "-w"]);
     let file = ["--password-file", "/no/such/file"];
@@ -129,14 +129,14 @@ fn options_that_contradict_each_other_are_78() {
 }
 
 #[test]
-fn a_line_of_shell_and_a_command_contradict_each_other() {
+fn option_c_together_with_a_command_exits_78() {
     let server = Server::start();
     let run = Run::on(&server, ["--key", KEY, "-c", "true", "true"]);
     refused(&server, run, 78, &["-c"]);
 }
 
 #[test]
-fn a_wrong_environment_variable_is_78_and_named() {
+fn an_invalid_environment_variable_exits_78_and_is_named() {
     let server = Server::start();
     let table = [
         ("REDLOCK_RUN_TTL", "1M"),
@@ -151,7 +151,7 @@ fn a_wrong_environment_variable_is_78_and_named() {
 }
 
 #[test]
-fn a_wrong_settings_file_is_78_and_named_with_the_line() {
+fn an_invalid_settings_file_exits_78_with_file_name_and_line() {
     let server = Server::start();
     let file = server.dir().join("settings");
     let name = file.to_str().expect("a path");
@@ -171,7 +171,7 @@ fn a_wrong_settings_file_is_78_and_named_with_the_line() {
 }
 
 #[test]
-fn a_key_that_is_another_locks_companion_is_78() {
+fn a_key_that_is_another_locks_side_key_exits_78() {
     let server = Server::start();
     for suffix in ["wake", "fence", "last", "tick", "slot:3", "wake:2"] {
         let key = format!("job:{suffix}");
@@ -181,7 +181,7 @@ fn a_key_that_is_another_locks_companion_is_78() {
 }
 
 #[test]
-fn a_directory_as_command_is_126() {
+fn a_directory_as_command_exits_126() {
     let server = Server::start();
     let args = ["--key", KEY, "--", "/tmp"];
     refused(&server, Run::on(&server, args), 126, &["/tmp"]);

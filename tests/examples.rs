@@ -1,4 +1,4 @@
-//! `examples/`, each as its runner would run it.
+//! Runs the files in `examples/` the way cron, CI or a container would.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,16 +15,16 @@ fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
 }
 
-/// The part of the one line with `marker` that stands behind it.
-fn line(file: &str, marker: &str) -> String {
+/// The rest of the first line in `file` that contains `marker`.
+fn text_after(file: &str, marker: &str) -> String {
     let text = fs::read_to_string(example(file)).expect("the example");
     let mut lines = text.lines().filter_map(|line| line.split_once(marker));
-    let (_, rest) = lines.next().expect("its line");
+    let (_, rest) = lines.next().expect("a line with the marker");
     rest.trim().to_owned()
 }
 
 #[test]
-fn a_crontabs_lines_run_once_on_two_hosts() {
+fn each_crontab_line_runs_once_across_two_hosts() {
     let server = Server::start();
     let nest = Nest::new();
     let job = nest.dir().join("job");
@@ -32,22 +32,22 @@ fn a_crontabs_lines_run_once_on_two_hosts() {
     let text = fs::read_to_string(example("cron/crontab")).expect("the example");
     for (number, line) in (1..).zip(text.lines().filter(|line| line.contains(" * * "))) {
         let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
-        let (ours, _) = command.rsplit_once(' ').expect("its job");
+        let (wrapper, _) = command.rsplit_once(' ').expect("the job at the end of the line");
         for _ in 0..2 {
-            let run = Run::of("sh", ["-c", &format!("{ours} {}", job.display())]);
+            let run = Run::of("sh", ["-c", &format!("{wrapper} {}", job.display())]);
             run.env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).finish().expect_status(0);
         }
         assert_eq!(nest.read("runs").lines().count(), number, "{line}");
     }
 }
 
-/// Each of the clusters starts a container for it.
+/// Each Kubernetes cluster starts its own container for the job.
 #[test]
-fn a_cronjob_of_two_clusters_runs_once() {
+fn a_cronjob_in_two_clusters_runs_once() {
     let server = Server::start();
     let nest = Nest::new();
     write_executable(&nest.dir().join("report"), "#!/bin/sh\necho ran >>runs\n", 0o755);
-    let command = line("kubernetes/cronjob.yml", "command: [").replace(", report]", ", ./report]");
+    let command = text_after("kubernetes/cronjob.yml", "command: [").replace(", report]", ", ./report]");
     let words: Vec<&str> = command.trim_end_matches(']').split(", ").collect();
     for _ in 0..2 {
         let run = Run::of(words[0], &words[1..]).env("REDLOCK_RUN_URL", server.url());
@@ -56,7 +56,7 @@ fn a_cronjob_of_two_clusters_runs_once() {
     assert_eq!(nest.read("runs"), "ran");
 }
 
-/// GitHub runs a step with `bash -e FILE`, and a cancelled one gets its signal there. GitLab's runner signals the group.
+/// GitHub runs a step with `bash -e FILE` and cancels it by signalling that process. GitLab signals the process group.
 #[test]
 fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
     let steps = [("github/deploy.yml", "- run:", false), ("gitlab/deploy.yml", "    - ", true)];
@@ -64,14 +64,14 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
         let server = Server::start();
         let nest = Nest::new();
         write_executable(&nest.dir().join("deploy.sh"), "#!/bin/sh\nexec sleep 600\n", 0o755);
-        nest.script("step", &line(file, marker));
+        nest.script("step", &text_after(file, marker));
         let run = Run::of("bash", ["-e", "step"]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
         let mut step = run.env("GITHUB_RUN_NUMBER", "7").env("CI_PIPELINE_IID", "7").resumable().spawn();
         let job = nest.one("sleep");
         assert!(server.redis.exists("deploy-production:newest"), "{file}");
         if to_the_group {
             let group = nix::unistd::Pid::from_raw(step.pid());
-            nix::sys::signal::killpg(group, SIGTERM).expect("its group");
+            nix::sys::signal::killpg(group, SIGTERM).expect("the process group to exist");
         } else {
             step.signal(SIGTERM);
         }
@@ -83,7 +83,7 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
 }
 
 #[test]
-fn of_many_containers_one_migrates_at_a_time_and_each_starts() {
+fn containers_migrate_one_at_a_time_and_all_start() {
     let server = Server::start();
     let nest = Nest::new();
     let migrate = "#!/bin/sh\nmkdir busy || echo overlap >>wrong\n[ -e done ] || { sleep 0.1; echo m >>done; }\nrmdir busy\n";
@@ -108,12 +108,12 @@ fn a_worker_pauses_after_a_task_that_failed() {
     let nest = Nest::new();
     write_executable(&nest.dir().join("work"), "#!/bin/sh\necho began >>began\nexit 1\n", 0o755);
     server.redis.tell(&["RPUSH", "tasks", "customer-7 invoice"]);
-    let times = || fs::read_to_string(nest.dir().join("began")).unwrap_or_default().lines().count();
+    let attempts = || fs::read_to_string(nest.dir().join("began")).unwrap_or_default().lines().count();
     let run = Run::of(example("queue/worker"), ["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
     let _worker = run.in_dir(nest.dir()).spawn();
-    wait_until("it has failed", SOON, || times() == 1);
+    wait_until("the task has failed", SOON, || attempts() == 1);
     let since = Instant::now();
-    wait_until("it is tried again", SOON, || times() == 2);
+    wait_until("the task is retried", SOON, || attempts() == 2);
     assert!(since.elapsed() > Duration::from_millis(900), "{:?}", since.elapsed());
 }
 
@@ -125,11 +125,11 @@ fn systemd_accepts_the_units() {
     let nest = Nest::new();
     for name in ["report.service", "report.timer"] {
         let text = fs::read_to_string(example("systemd").join(name)).expect("the example");
-        // It looks for the programs, too.
+        // systemd-analyze also checks that the program is installed.
         nest.script(name, &text.replace("ExecStart=redlock-run", "ExecStart=/bin/sh"));
     }
     let units = ["report.service", "report.timer"].map(|name| nest.dir().join(name));
-    let verdict = Command::new("systemd-analyze").args(["verify", "--man=no"]).args(units).output();
-    let verdict = verdict.expect("systemd-analyze");
-    assert!(verdict.status.success(), "{}", String::from_utf8_lossy(&verdict.stderr));
+    let output = Command::new("systemd-analyze").args(["verify", "--man=no"]).args(units).output();
+    let output = output.expect("systemd-analyze");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -1,5 +1,4 @@
-//! The exit status: the job's own wherever there is one, and no lock left behind by a command
-//! that cannot be started.
+//! A run exits with its job's status. A command that cannot be started leaves no lock behind.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,7 +30,7 @@ fn every_exit_code_is_passed_through() {
 }
 
 #[test]
-fn the_death_of_the_job_is_the_death_of_the_wrapper() {
+fn the_wrapper_dies_of_the_same_signal_as_the_job() {
     let server = Server::start();
     let signals = [
         libc::SIGHUP,
@@ -49,7 +48,7 @@ fn the_death_of_the_job_is_the_death_of_the_wrapper() {
         libc::SIGRTMAX(),
     ];
     for signal in signals {
-        // `ulimit` for the job alone: that the wrapper leaves no core is another test's rule.
+        // `ulimit` applies only to the job. Another test checks that the wrapper dumps no core.
         let script = format!("ulimit -c 0; kill -{signal} $$");
         sh(&server, &[], &script).finish().expect_signal_number(signal);
         assert!(!server.redis.exists(KEY), "after signal {signal}");
@@ -77,7 +76,7 @@ fn a_wrapper_that_dies_of_quit_leaves_no_core() {
 }
 
 #[test]
-fn a_command_that_does_not_exist_is_127_and_takes_nothing() {
+fn a_command_that_does_not_exist_exits_127_without_locking() {
     let server = Server::start();
     for command in ["/no/such/command", "no-such-command", "./no-such-file"] {
         job(&server, &[command])
@@ -87,11 +86,11 @@ fn a_command_that_does_not_exist_is_127_and_takes_nothing() {
             .expect_status(127);
         assert!(!server.redis.exists(KEY));
     }
-    assert_eq!(server.redis.calls("eval"), 0, "found out before the lock is taken");
+    assert_eq!(server.redis.calls("eval"), 0, "no lock may be requested");
 }
 
 #[test]
-fn a_command_that_cannot_be_executed_is_126_and_takes_nothing() {
+fn a_command_that_cannot_be_executed_exits_126_without_locking() {
     let server = Server::start();
     file(&server, "notexec", "#!/bin/sh\n", 0o644);
     for command in ["./notexec", "/etc"] {
@@ -102,29 +101,29 @@ fn a_command_that_cannot_be_executed_is_126_and_takes_nothing() {
             .expect_status(126);
         assert!(!server.redis.exists(KEY));
     }
-    assert_eq!(server.redis.calls("eval"), 0, "found out before the lock is taken");
+    assert_eq!(server.redis.calls("eval"), 0, "no lock may be requested");
 }
 
 #[test]
-fn an_interpreter_that_does_not_exist_is_a_command_that_cannot_be_started() {
+fn a_missing_interpreter_exits_127_and_releases_the_lock() {
     let server = Server::start();
     let script = file(&server, "script", "#!/no/such/interpreter\n", 0o755);
     let script = script.to_str().expect("a path");
     let outcome = job(&server, &[script]).finish();
-    // execvp(3) says ENOENT here, as for a missing command.
+    // execvp(3) fails with ENOENT here, as for a missing command.
     outcome.stderr_contains("the command, or the interpreter").expect_status(127);
-    assert!(!server.redis.exists(KEY), "released at once");
+    assert!(!server.redis.exists(KEY), "the lock must be released");
 }
 
 #[test]
-fn a_script_without_an_interpreter_line_runs() {
+fn a_script_without_a_shebang_runs() {
     let server = Server::start();
     file(&server, "plain", "echo \"plain $1\"\nexit 6\n", 0o755);
     job(&server, &["./plain", "one"]).finish().stdout("plain one\n").expect_status(6);
 }
 
 #[test]
-fn one_quoted_string_is_no_command_and_the_hint_says_how() {
+fn a_shell_line_as_the_command_exits_127_and_suggests_sh_c() {
     let server = Server::start();
     job(&server, &["cd /tmp && ls"])
         .finish()
@@ -135,17 +134,17 @@ fn one_quoted_string_is_no_command_and_the_hint_says_how() {
 }
 
 #[test]
-fn c_runs_a_line_of_shell() {
+fn option_c_runs_a_shell_command() {
     let server = Server::start();
     Run::on(&server, ["--key", KEY, "-c", "echo a; exit 7"]).finish().stdout("a\n").expect_status(7);
 }
 
 #[test]
-fn a_busy_lock_can_be_told_from_a_job_that_exits_75() {
+fn a_busy_lock_is_distinguishable_from_a_job_that_exits_75() {
     let server = Server::start();
     sh(&server, &["-n"], "exit 75").finish().expect_status(75);
     server.redis.tell(&["SET", KEY, "foreign"]);
-    // The job's 75 is silent, ours has a line; and ours can be any other number.
+    // Unlike the job's 75, a busy lock prints a message, and -E can change its status.
     sh(&server, &["-n"], "exit 75").finish().stderr_contains("job").expect_status(75);
     for (code, options) in [(0, ["-n", "-E", "0"]), (255, ["-n", "-E", "255"]), (9, ["-n", "-E", "9"])] {
         sh(&server, &options, "echo ran").finish().any_output().expect_status(code);

@@ -1,5 +1,5 @@
-//! What a Redis that refuses or hangs makes of a run: never "busy", always bounded, nothing left at
-//! the key, and the job not run.
+//! When Redis refuses or hangs, a run fails in bounded time. It does not report a busy lock, leave a lock behind or
+//! start the job.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -11,23 +11,23 @@ use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays, wait_for};
 use crate::support::{Mode, Outcome, Proxy, Run, Server, host, stalls, wait_until};
 
-/// Asserts a refusal: the status, a line of ours, nothing that looks like "busy".
+/// Asserts that the run exits with `status` and an error containing `part`, and does not report a busy lock.
 #[track_caller]
 pub(crate) fn refused(outcome: Outcome, status: i32, part: &str) {
     let text = outcome.stderr_text();
-    outcome.check(!text.contains("held by"), "never busy");
+    outcome.check(!text.contains("held by"), "no report of a busy lock");
     outcome.check(!text.contains("panicked"), "no panic");
     outcome.stderr_contains("redlock-run: ").stderr_contains(part).expect_status(status);
 }
 
-/// One try with the URL, or a wait of a second.
+/// Runs `echo ran` under the lock at `url`, with `options`.
 pub(crate) fn tried(url: &str, options: &[&str]) -> Outcome {
     let args = ["--key", KEY].iter().chain(options).chain(&["--", "echo", "ran"]);
     Run::without_url(args).env("REDLOCK_RUN_URL", url).finish()
 }
 
 #[test]
-fn a_closed_port_is_69_and_the_address_is_named() {
+fn a_closed_port_exits_69_and_names_the_address() {
     let port = free_port();
     let url = format!("redis://127.0.0.1:{port}");
     let line = format!(
@@ -37,27 +37,27 @@ fn a_closed_port_is_69_and_the_address_is_named() {
     refused(outcome, 69, &line);
     let outcome = tried(&url, &["-w", "1s"]).within(Duration::from_secs(6));
     let early = outcome.took < Duration::from_secs(1);
-    outcome.check(!early, "the whole wait");
+    outcome.check(!early, "retries until the wait limit");
     refused(outcome, 69, "connection refused");
 }
 
 #[test]
-fn a_socket_that_is_not_there_is_69() {
+fn a_missing_socket_exits_69() {
     refused(tried("unix:///no/such/socket", &["-n"]), 69, "/no/such/socket");
     refused(tried("/no/such/socket", &["-n"]), 69, "/no/such/socket");
 }
 
 #[test]
-fn a_host_that_does_not_exist_is_69_within_the_connect_timeout() {
+fn an_unknown_host_exits_69_within_the_connect_timeout() {
     let outcome = tried("redis://no-such-host.invalid", &["-n"]);
-    // 2 s for the name, and a busy machine.
+    // 2 s for the lookup, plus slack for a busy machine.
     refused(outcome.within(Duration::from_secs(6)), 69, "no-such-host.invalid");
 }
 
-/// It takes longer than one try to connect may: the next one must not begin it anew.
+/// The lookup takes longer than the connect timeout, so the next attempt must not restart it.
 #[test]
-fn a_host_whose_name_takes_long_to_be_looked_up_is_reached() {
-    with_slow_name("a_host_whose_name_takes_long_to_be_looked_up_is_reached", || {
+fn a_host_with_a_slow_name_lookup_is_reached() {
+    with_slow_name("a_host_with_a_slow_name_lookup_is_reached", || {
         let server = Server::start();
         let proxy = Proxy::on_port(&server);
         let url = proxy.url().replace("127.0.0.1", SLOW_NAME);
@@ -68,59 +68,59 @@ fn a_host_whose_name_takes_long_to_be_looked_up_is_reached() {
 }
 
 #[test]
-fn without_a_wait_limit_a_redis_that_never_answered_is_given_up_after_ten_seconds() {
+fn without_a_wait_limit_an_unreachable_redis_exits_69_after_ten_seconds() {
     let url = format!("redis://127.0.0.1:{}", free_port());
-    // The promise is the ten seconds, so the test takes them.
+    // This tests the default, so the wait cannot be shortened.
     let outcome = tried(&url, &[]).within(Duration::from_secs(16));
     let early = outcome.took < Duration::from_secs(9);
     outcome.check(!early, "about ten seconds");
     refused(outcome, 69, "connection refused");
 }
 
-/// Each run of a crontab sent a mail with six lines, and none of them said that the job was missing.
+/// cron mails this output for every run, so it must be short and say that the job did not run.
 #[test]
-fn a_run_that_could_not_run_says_so_in_one_line() {
+fn an_unreachable_redis_is_reported_in_one_line() {
     let port = free_port();
     let url = format!("redis://127.0.0.1:{port}");
     for options in [&["-n"][..], &["-w", "12s"], &["--once-per", "11s"]] {
         let outcome = tried(&url, options);
         let text = outcome.stderr_text();
         outcome.check(text.lines().count() == 1, "one line");
-        outcome.check(text.ends_with("; 'echo' was not run\n"), "what it means for the job");
-        let lasted = text.contains(": connection refused for 1");
-        outcome.check(lasted == (options != ["-n"]), "how long");
+        outcome.check(text.ends_with("; 'echo' was not run\n"), "a note that the job did not run");
+        let has_duration = text.contains(": connection refused for 1");
+        outcome.check(has_duration == (options != ["-n"]), "the outage's duration, except with -n");
         refused(outcome, 69, &format!("cannot reach Redis at 127.0.0.1:{port}"));
     }
 }
 
 #[test]
-fn a_redis_that_does_not_answer_is_69_within_connect_and_two_command_timeouts() {
+fn a_hanging_redis_exits_69_within_one_connect_and_two_command_timeouts() {
     let server = Server::start();
     server.pause();
     let outcome = sh(&server, &["-n"], "echo ran").finish();
-    // 2 s + 2 × 1 s, and a busy machine.
+    // 2 s + 2 × 1 s, plus slack for a busy machine.
     refused(outcome.within(Duration::from_millis(5500)), 69, "timed out");
     let options = ["-n", "--connect-timeout", "300ms", "--command-timeout", "300ms"];
     let outcome = sh(&server, &options, "echo ran").finish();
-    // 0.9 s, and a busy machine.
+    // 0.9 s, plus slack for a busy machine.
     refused(outcome.within(Duration::from_millis(2400)), 69, "timed out");
 }
 
 #[test]
-fn a_wait_limit_holds_for_a_redis_that_does_not_answer() {
+fn the_wait_limit_applies_while_redis_hangs() {
     let server = Server::start();
     server.pause();
     let outcome = sh(&server, &["-w", "3s"], "echo ran").finish();
-    // The limit, one command timeout for the clean-up, and a busy machine.
+    // The limit, one command timeout for the clean-up, plus slack for a busy machine.
     refused(outcome.within(Duration::from_secs(6)), 69, "timed out");
 }
 
 #[test]
-fn a_wait_limit_ends_on_time_while_redis_hangs() {
+fn a_short_wait_limit_ends_on_time_while_redis_hangs() {
     for (limit, latest) in [("100ms", 600), ("1s", 1600)] {
         let server = Server::start();
         server.pause();
-        // A busy machine may hold up any single one.
+        // One of five runs is enough, since a busy machine may delay any single run.
         let in_time = (0..5).any(|_| {
             let outcome = sh(&server, &["-w", limit, "--ttl", "60s"], "echo ran").finish();
             let in_time = outcome.is_within(Duration::from_millis(latest));
@@ -129,8 +129,10 @@ fn a_wait_limit_ends_on_time_while_redis_hangs() {
         });
         assert!(in_time, "-w {limit} never ended within {latest} ms");
         server.resume();
-        // What was sent lies in the server's sockets and is still carried out.
-        wait_until("all of it has run", SOON, || server.redis.calls("eval") > 0 && !server.redis.exists(KEY));
+        // The server still executes the requests that are buffered in its sockets.
+        wait_until("the buffered requests have run and left no lock", SOON, || {
+            server.redis.calls("eval") > 0 && !server.redis.exists(KEY)
+        });
     }
 }
 
@@ -143,9 +145,9 @@ fn a_demoted_primary_that_still_shows_a_lock_is_unavailable_not_busy() {
     refused(sh(&server, &["-n"], "echo ran").finish(), 69, "READONLY");
 }
 
-/// Each try is granted and over before that is heard: no reason to try for ever, least of all with -n.
+/// Each lease expires before its reply arrives. The run must not retry forever, least of all with -n.
 #[test]
-fn a_lease_that_is_over_before_its_answer_comes_is_69_and_given_back() {
+fn a_lease_that_expires_before_the_reply_exits_69_and_leaves_no_lock() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     proxy.set(Mode::Delay(Duration::from_millis(400)));
@@ -157,12 +159,13 @@ fn a_lease_that_is_over_before_its_answer_comes_is_69_and_given_back() {
     }
 }
 
-/// The server says why and hangs up while our password is still on its way: its words come first.
+/// The server sends an error and disconnects while the run is still sending its password. The run must report the
+/// server's error, not the failed write.
 #[test]
-fn too_many_clients_are_unavailable_and_the_server_says_so() {
+fn too_many_clients_exits_69_with_the_servers_error() {
     let server = Server::start_on_port(&["--maxclients", "1"]);
     // The client that asked whether the server is up may still count.
-    let occupant = wait_for("the one client", SOON, || {
+    let occupant = wait_for("the only allowed client is connected", SOON, || {
         let mut client = UnixStream::connect(server.socket()).ok()?;
         client.write_all(b"PING\r\n").ok()?;
         let mut reply = [0; 7];
@@ -171,7 +174,7 @@ fn too_many_clients_are_unavailable_and_the_server_says_so() {
     });
     for url in [server.url(), server.tcp_url()] {
         for password in ["", "S3cret"] {
-            // It is a race between two processes: many tries.
+            // Repeated, because the write races with the disconnect.
             for _ in 0..20 {
                 let run = sh(&server, &["-n"], "echo ran").env("REDLOCK_RUN_URL", &url);
                 let outcome = run.env("REDLOCK_RUN_PASSWORD", password).finish();
@@ -182,16 +185,16 @@ fn too_many_clients_are_unavailable_and_the_server_says_so() {
     drop(occupant);
 }
 
-/// Acquire writes before it sets the key, so a full server lets the script pass.
+/// The acquire script starts with a write that needs no memory, and Redis lets a script finish once it has written.
 #[test]
-fn a_full_redis_is_never_called_busy() {
+fn a_redis_that_is_out_of_memory_still_grants_the_lock() {
     let server = Server::start();
     server.redis.tell(&["CONFIG", "SET", "maxmemory", "1"]);
     sh(&server, &["-n"], "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
 #[test]
-fn a_list_at_the_key_is_76_at_once_and_kept() {
+fn a_list_at_the_key_exits_76_at_once_and_is_kept() {
     let server = Server::start();
     server.redis.tell(&["RPUSH", KEY, "x"]);
     let outcome = sh(&server, &["-w", "30s"], "echo ran").finish();
@@ -201,7 +204,7 @@ fn a_list_at_the_key_is_76_at_once_and_kept() {
 }
 
 #[test]
-fn an_outage_while_waiting_costs_one_line_not_one_per_try() {
+fn an_outage_while_waiting_is_reported_only_once() {
     let mut server = Server::start();
     server.redis.tell(&["SET", KEY, "foreign"]);
     let mut run = sh(&server, &["-v", "-w", "60s"], "echo ran").spawn();
@@ -209,7 +212,7 @@ fn an_outage_while_waiting_costs_one_line_not_one_per_try() {
     server.kill();
     run.wait_for_stderr("cannot reach");
     let before = run.stderr_so_far();
-    // Two seconds on purpose: tries go on, and none of them may print.
+    // The run keeps retrying for these two seconds, and must not repeat the message.
     stays("still waiting", Duration::from_secs(2), || true);
     let new = run.stderr_so_far()[before.len()..].matches("cannot reach").count();
     assert_eq!(new, 0, "{}", run.stderr_so_far());
@@ -219,11 +222,11 @@ fn an_outage_while_waiting_costs_one_line_not_one_per_try() {
 }
 
 #[test]
-fn the_default_address_is_named_when_nothing_was_told() {
-    if !host::possible("the_default_address_is_named_when_nothing_was_told") {
+fn an_unreachable_default_address_is_reported_with_a_hint() {
+    if !host::possible("an_unreachable_default_address_is_reported_with_a_hint") {
         return;
     }
-    // Nobody listens there.
+    // No server listens on the simulated host.
     host::on_another_host(|| {
         let started = Instant::now();
         Run::without_url(["-n", "--key", KEY, "true"])
@@ -234,6 +237,6 @@ fn the_default_address_is_named_when_nothing_was_told() {
                  in /etc/redlock-run.conf\n",
             )
             .expect_status(69);
-        stalls::assert_within("the end", started, Duration::from_secs(5));
+        stalls::assert_within("the run's exit", started, Duration::from_secs(5));
     });
 }

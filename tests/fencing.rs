@@ -1,11 +1,11 @@
-//! Fencing tokens: numbers that only grow, so that a resource can turn away a stale holder.
+//! Fencing tokens: numbers that only increase, so that a resource can reject a stale holder.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::support::Server;
 use crate::support::jobs::sh;
 
-/// The job's fencing token of one run.
+/// Runs a job and returns its fencing token.
 fn token(server: &Server) -> u64 {
     let outcome = sh(server, &[], "echo $REDLOCK_RUN_FENCING_TOKEN").finish();
     let text = outcome.stdout_text();
@@ -15,18 +15,18 @@ fn token(server: &Server) -> u64 {
 }
 
 fn micros_now() -> u128 {
-    SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_micros()
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_micros()
 }
 
 #[test]
-fn each_acquisition_has_a_greater_number() {
+fn each_acquisition_gets_a_greater_token() {
     let server = Server::start();
     let tokens: Vec<u64> = (0..10).map(|_| token(&server)).collect();
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
 }
 
 #[test]
-fn it_starts_from_the_servers_time_in_microseconds() {
+fn the_first_token_is_the_servers_time_in_microseconds() {
     let server = Server::start();
     let before = micros_now();
     let token = u128::from(token(&server));
@@ -34,7 +34,7 @@ fn it_starts_from_the_servers_time_in_microseconds() {
 }
 
 #[test]
-fn it_grows_across_the_loss_of_all_data() {
+fn tokens_keep_increasing_after_redis_loses_its_data() {
     let mut server = Server::start();
     let first = token(&server);
     server.redis.tell(&["FLUSHALL"]);
@@ -46,7 +46,7 @@ fn it_grows_across_the_loss_of_all_data() {
 }
 
 #[test]
-fn a_counter_ahead_of_the_clock_is_counted_on_from() {
+fn a_counter_ahead_of_the_clock_is_incremented() {
     let server = Server::start();
     // 2⁵² is in the year 2112, and its successor is still exact in a double.
     server.redis.tell(&["SET", "job:fence", "4503599627370496"]);
@@ -55,7 +55,7 @@ fn a_counter_ahead_of_the_clock_is_counted_on_from() {
 }
 
 #[test]
-fn what_another_application_has_at_the_counters_key_is_left_alone() {
+fn a_foreign_value_at_the_fence_key_exits_76_and_is_kept() {
     let server = Server::start();
     for value in ["abc", "nan", "inf", "-5", "1.5"] {
         server.redis.tell(&["SET", "job:fence", value]);
@@ -76,17 +76,17 @@ fn the_counter_is_kept_for_seven_days_after_its_last_use() {
 }
 
 #[test]
-fn the_counter_holds_what_the_job_was_told() {
+fn the_counter_equals_the_jobs_token() {
     let server = Server::start();
-    let told = token(&server);
-    assert_eq!(server.redis.get("job:fence"), Some(told.to_string()));
+    let job_token = token(&server);
+    assert_eq!(server.redis.get("job:fence"), Some(job_token.to_string()));
 }
 
 #[test]
-fn without_fencing_there_is_no_counter_and_the_job_is_told_nothing() {
+fn no_trace_creates_no_counter_and_gives_the_job_no_fencing_token() {
     let server = Server::start();
     let script = "echo \"${REDLOCK_RUN_FENCING_TOKEN-unset}\"";
-    // The second is what the first release called it.
+    // --no-fencing is an alias, for compatibility with the first version.
     for option in ["--no-trace", "--no-fencing"] {
         sh(&server, &[option], script).finish().stdout("unset\n").expect_status(0);
     }
@@ -94,7 +94,7 @@ fn without_fencing_there_is_no_counter_and_the_job_is_told_nothing() {
 }
 
 #[test]
-fn a_busy_attempt_takes_no_number() {
+fn an_attempt_on_a_busy_lock_does_not_change_the_counter() {
     let server = Server::start();
     let first = token(&server);
     server.redis.tell(&["SET", "job", "foreign"]);

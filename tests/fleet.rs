@@ -1,6 +1,6 @@
-//! Runs, stops, pauses and deaths on many keys in random order: what each of them promises holds beside the others.
+//! Mixes runs, stops, pauses and kills on several keys in random order, and checks that their guarantees still hold.
 //!
-//! `REDLOCK_TRIALS=50` makes it 50 fleets. Each has a seed of its own, which a failure names.
+//! `REDLOCK_TRIALS=50` simulates 50 fleets. Each has its own seed, which is printed on failure.
 
 use std::fs;
 use std::thread::{scope, sleep};
@@ -14,8 +14,8 @@ use crate::support::{Nest, Run, Server, side_by_side, trials, wait_until};
 
 const KEYS: [&str; 3] = ["prod-a", "prod-b", "report"];
 
-/// Notes in `broken` what must not be: another run of the key, a pause, or an older number behind a newer one. The kernel gives
-/// the file locks back, whatever happens to the job.
+/// Logs violations to `broken`: two runs of one key at once, a run during a pause, or an older `--newest` number after
+/// a newer one. It uses file locks, which the kernel releases however the job ends.
 const JOB: &str = r#"
 exec 8>"$KEY.run" 9>"$KEY.pause"
 flock -n 8 || echo "two runs of $KEY" >>broken
@@ -28,7 +28,7 @@ fi
 sleep "$TAKES"
 "#;
 
-/// While it lasts, no job may have a shared lock on these files.
+/// Pauses the keys in `$PAUSED`. Meanwhile no job may hold a shared lock on its `.pause` file.
 const PAUSE: &str = r#"
 set -f
 token=$(redlock-run acquire --ttl 1m -w 30s $PAUSED) || exit
@@ -42,8 +42,8 @@ exec 9>&- 11>&- 12>&- 13>&-
 redlock-run release --token "$token" $PAUSED
 "#;
 
-/// Lets three hosts do as they like. Gives what went wrong.
-fn live(seed: u32, paused: &str, ordered: bool) -> String {
+/// Simulates three hosts that take random actions. Returns the logged violations.
+fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
     let (server, nest) = (Server::start(), Nest::new());
     for key in KEYS {
         server.redis.tell(&["SET", &format!("{key}:fence"), "1"]);
@@ -51,11 +51,11 @@ fn live(seed: u32, paused: &str, ordered: bool) -> String {
     let host = |number: u64| {
         let mut rng = Rng::new(seed.into(), number);
         for step in 0..12 {
-            let key = KEYS[usize::try_from(rng.number(0..KEYS.len() as u64)).expect("a place")];
-            let takes = rng.length(Duration::ZERO..Duration::from_millis(120)).as_secs_f64().to_string();
+            let key = KEYS[usize::try_from(rng.number(0..KEYS.len() as u64)).expect("an index")];
+            let duration = rng.length(Duration::ZERO..Duration::from_millis(120)).as_secs_f64().to_string();
             let run = |run: Run| {
                 let run = run.env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
-                run.env("TAKES", &takes)
+                run.env("TAKES", &duration)
                     .env("KEY", key)
                     .env("PAUSED", paused)
                     .env("KEYS", KEYS.join(" "))
@@ -81,8 +81,10 @@ fn live(seed: u32, paused: &str, ordered: bool) -> String {
                         job.signal(SIGKILL);
                     }
                     let outcome = job.finish();
-                    outcome
-                        .check(!outcome.stderr_text().contains("redlock-run stop"), "no stop of another job");
+                    outcome.check(
+                        !outcome.stderr_text().contains("redlock-run stop"),
+                        "no stop meant for another job",
+                    );
                 }
             }
         }
@@ -94,19 +96,19 @@ fn live(seed: u32, paused: &str, ordered: bool) -> String {
 }
 
 #[test]
-fn runs_stops_and_pauses_keep_out_of_each_others_way() {
+fn random_runs_stops_and_pauses_violate_no_guarantee() {
     side_by_side(trials(5), |seed| {
-        let broken = live(seed, "prod-* report", true);
+        let broken = simulate(seed, "prod-* report", true);
         assert!(broken.is_empty(), "seed {seed}: {broken}");
     });
 }
 
-/// So the test above can fail.
+/// Proves that the test above can fail.
 #[test]
-fn a_pause_that_forgets_a_job_and_runs_without_an_order_are_found() {
+fn the_simulation_detects_an_incomplete_pause_and_unordered_runs() {
     let mut broken = String::new();
     let found = (0..20).any(|seed| {
-        broken += &live(seed, "prod-*", false);
+        broken += &simulate(seed, "prod-*", false);
         broken.contains("report") && broken.contains("in a pause") && broken.contains(" after ")
     });
     assert!(found, "{broken}");

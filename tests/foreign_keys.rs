@@ -1,5 +1,4 @@
-//! Keys of other applications that are called like a companion of the lock, or like the lock itself:
-//! never touched.
+//! Another application's data at the lock's key or at a side key is never changed.
 
 use std::time::Duration;
 
@@ -10,16 +9,16 @@ use crate::support::wait::stays;
 use crate::support::{Run, Server};
 
 #[test]
-fn a_set_at_the_key_of_an_old_companion_is_kept() {
+fn a_set_at_the_unused_holds_key_is_kept() {
     let server = Server::start();
     server.redis.tell(&["SADD", "job:holds", "x"]);
     Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
     assert_eq!(server.redis.query::<Vec<String>>(&["SMEMBERS", "job:holds"]), ["x"]);
 }
 
-/// Redisson's lock: who holds it and how often, in a hash that runs out unless it is renewed.
+/// Redisson stores its lock as a hash of holder and hold count, which expires unless it is renewed.
 #[test]
-fn a_hash_that_runs_out_is_the_lock_of_another_tool_and_is_waited_for() {
+fn a_hash_with_an_expiry_is_waited_for_as_another_tools_lock() {
     let server = Server::start();
     server.redis.tell(&["HSET", KEY, "285475da-9152-4c83-822a-67ee2f116a79:52", "1"]);
     server.redis.tell(&["PEXPIRE", KEY, "30000"]);
@@ -36,75 +35,75 @@ fn a_hash_that_runs_out_is_the_lock_of_another_tool_and_is_waited_for() {
 }
 
 #[test]
-fn a_hash_that_stays_is_another_applications_data() {
+fn a_hash_without_an_expiry_is_not_a_lock_and_exits_76() {
     let server = Server::start();
     server.redis.tell(&["HSET", KEY, "name", "value"]);
     sh(&server, &["-w", "60s"], "true").finish().stderr_contains("holds a hash").expect_status(76);
     Run::on(&server, ["status", KEY]).finish().stdout_contains("holds a hash").expect_status(76);
 }
 
-/// Lists that no release of ours has left: each is another's by its elements, by its life, or by both.
-const LISTS: [(&[&str], i64); 3] = [(&["x", "y"], -1), (&["1"], -1), (&["x"], 600_000)];
+/// Lists that differ from a wake-up in their elements, their TTL (in ms; -1 for none), or both.
+const FOREIGN_LISTS: [(&[&str], i64); 3] = [(&["x", "y"], -1), (&["1"], -1), (&["x"], 600_000)];
 
-/// Puts the list at the key of the batons.
-fn push(server: &Server, (elements, life): (&[&str], i64)) {
+/// Stores the list at the wake key.
+fn push(server: &Server, (elements, ttl): (&[&str], i64)) {
     server.redis.tell(&[&["RPUSH", "job:wake"], elements].concat());
-    if life > 0 {
-        server.redis.tell(&["PEXPIRE", "job:wake", &life.to_string()]);
+    if ttl > 0 {
+        server.redis.tell(&["PEXPIRE", "job:wake", &ttl.to_string()]);
     }
 }
 
-/// Asserts that the list has all its elements and its life.
+/// Asserts that the list still has its elements and its TTL.
 #[track_caller]
-fn kept(server: &Server, (elements, life): (&[&str], i64)) {
+fn assert_kept(server: &Server, (elements, ttl): (&[&str], i64)) {
     assert_eq!(server.redis.query::<Vec<String>>(&["LRANGE", "job:wake", "0", "-1"]), elements);
     let left = server.redis.pttl("job:wake");
-    // What has a life loses some of it to the test.
-    let lives = if life > 0 { (life / 2..=life).contains(&left) } else { left == life };
-    assert!(lives, "{elements:?} had {life} ms and has {left} ms");
+    // The TTL counts down while the test runs.
+    let ttl_is_kept = if ttl > 0 { (ttl / 2..=ttl).contains(&left) } else { left == ttl };
+    assert!(ttl_is_kept, "{elements:?} had {ttl} ms and has {left} ms");
 }
 
 #[test]
 fn a_list_at_the_wake_key_is_kept_when_the_lock_is_taken_and_released() {
-    for list in LISTS {
+    for list in FOREIGN_LISTS {
         let server = Server::start();
         push(&server, list);
         let gate = Gate::new(&server);
         let mut run = sh(&server, &[], &format!("echo $$; {}", gate.wait())).spawn();
         run.job();
-        kept(&server, list);
+        assert_kept(&server, list);
         gate.open();
         run.finish().any_output().expect_status(0);
-        kept(&server, list);
+        assert_kept(&server, list);
     }
 }
 
 #[test]
 fn a_list_at_the_wake_key_is_kept_while_others_wait_for_the_lock() {
-    for list in LISTS {
+    for list in FOREIGN_LISTS {
         let server = Server::start();
         push(&server, list);
         let holder = holding(&server, &[]);
         let mut waiter = sh(&server, &["-v", "-w", "60s"], "echo mine").spawn();
         waiter.wait_for_stderr("held by");
-        // A second on purpose: the waiter asks again meanwhile.
+        // Long enough for the waiter to retry.
         stays("waiting", Duration::from_secs(1), || true);
-        kept(&server, list);
+        assert_kept(&server, list);
         holder.signal(Signal::SIGTERM);
         waiter.wait_for_stdout("mine\n");
         waiter.finish().any_output().expect_status(0);
-        kept(&server, list);
+        assert_kept(&server, list);
     }
 }
 
-/// What a waiter that leaves does for others must not hit what stands at the key by now.
+/// The cleanup of an exiting waiter must not change data that has replaced the lock meanwhile.
 #[test]
 fn a_sorted_set_with_an_empty_member_at_the_key_is_kept() {
     let server = Server::start();
     let _holder = holding(&server, &["--ttl", "30m"]);
     let mut waiter = sh(&server, &["-v", "-w", "60s"], "echo ran").spawn();
     waiter.wait_for_stderr("held by");
-    // Stopped, so that it does not ask again before it is told to end.
+    // Stop the waiter, so that it cannot retry before it gets TERM.
     waiter.signal(Signal::SIGSTOP);
     server.redis.tell(&["DEL", KEY]);
     server.redis.tell(&["ZADD", KEY, "7", ""]);

@@ -1,5 +1,5 @@
-//! Job control, keys, prompts and modes, in a real terminal with a real shell: as if the job had
-//! been typed without us.
+//! Job control, keys, prompts and modes, in a real terminal with a real shell. The job must behave as it does without
+//! redlock-run.
 
 use nix::sys::signal::Signal::SIGUSR2;
 
@@ -10,7 +10,7 @@ use crate::support::pty::Pty;
 use crate::support::wait::SOON;
 use crate::support::{Nest, Process, Run, Server, wait_until};
 
-/// The terminal is gone.
+/// The terminal hangs up.
 mod hang_up;
 /// ^Z, `fg`, `bg`, `&`.
 mod job_control;
@@ -18,21 +18,21 @@ mod job_control;
 mod keys;
 /// The terminal after a run.
 mod modes;
-/// A terminal within a terminal.
+/// Runs inside tmux.
 mod multiplexer;
 /// Prompts, pagers, editors.
 mod prompts;
-/// Scripts that run us.
+/// Scripts that call redlock-run.
 mod scripts;
 
 /// Writes each signal it gets into the file `seen`; USR2 ends it.
 ///
-/// USR2 is also the fence: what the wrapper passes on, it passes on in order, so that a second
-/// copy of an earlier signal would stand before the end.
+/// USR2 also serves as a barrier: the wrapper forwards signals in order, so a duplicate of an earlier signal would be
+/// logged before it.
 ///
-/// Python runs a handler after the system call that the signal ended. One that comes just before the call
-/// would wait for its end, so the calls are short.
-const COUNTS: &str = "
+/// Python runs a handler after the interrupted system call. A signal that arrives just before the call is handled only
+/// when the call returns, so the sleeps are short.
+const SIGNAL_LOGGER: &str = "
 import os, signal, time
 seen = os.open('seen', os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 def note(number, _):
@@ -47,14 +47,14 @@ while True:
     time.sleep(0.02)  # a signal that comes just before a sleep is acted on only after it
 ";
 
-/// A terminal with a shell, and a test's own directory, in which the shell stands.
-struct Desk {
+/// A terminal with bash, started in the test's own directory, and a Redis.
+struct Terminal {
     bash: Bash,
     nest: Nest,
     server: Server,
 }
 
-impl Desk {
+impl Terminal {
     fn new() -> Self {
         let server = Server::start();
         let nest = Nest::new();
@@ -62,19 +62,19 @@ impl Desk {
         Self { bash, nest, server }
     }
 
-    /// Types a line that runs `redlock-run`, and waits until its job, a program called `name`,
-    /// runs; gives the wrapper and the job.
+    /// Types a `redlock-run` command and waits until its job, the program `name`, runs. Returns the wrapper and the
+    /// job.
     #[track_caller]
-    fn starts(&mut self, line: &str, name: &str) -> (Process, Process) {
+    fn start_job(&mut self, line: &str, name: &str) -> (Process, Process) {
         self.bash.type_line(line);
         let job = self.nest.one(name);
         (self.nest.one("redlock-run"), job)
     }
 
-    /// A python that counts, under the lock, once it is ready; gives the wrapper.
+    /// Runs [`SIGNAL_LOGGER`] under the lock and waits until it is ready. Returns the wrapper.
     #[track_caller]
-    fn counts(&mut self, python: &str) -> Process {
-        self.nest.script("counts.py", COUNTS);
+    fn start_logger(&mut self, python: &str) -> Process {
+        self.nest.script("counts.py", SIGNAL_LOGGER);
         self.bash.type_line(&format!("redlock-run --key job {python} counts.py"));
         self.until_seen("ready");
         self.nest.one("redlock-run")
@@ -85,11 +85,11 @@ impl Desk {
         until_seen(&self.nest, line);
     }
 
-    /// The prompt comes back, and the terminal is the shell's.
+    /// Waits for the prompt and asserts that the shell owns the terminal. Returns the output before the prompt.
     #[track_caller]
     fn prompt(&mut self) -> String {
         let shown = self.bash.next_prompt();
-        assert!(self.bash.owns_the_terminal(), "the terminal is somebody else's");
+        assert!(self.bash.owns_the_terminal(), "the shell does not own the terminal");
         shown
     }
 
@@ -107,43 +107,43 @@ fn until_seen(nest: &Nest, line: &str) {
     });
 }
 
-/// Ends the counting job with the fence; all that it saw after "ready".
+/// Ends the signal logger with USR2. Returns the signals that it got before.
 #[track_caller]
-fn seen_until_the_fence(nest: &Nest, wrapper: &Process) -> String {
+fn finish_logger(nest: &Nest, wrapper: &Process) -> String {
     wrapper.signal(SIGUSR2);
     until_seen(nest, "SIGUSR2");
     nest.read("seen").replace("ready\n", "").replace("\nSIGUSR2", "").replace('\n', " ")
 }
 
-/// Lets `event` happen and the job see it as a `line`, while the wrapper hangs. A copy that the
-/// wrapper passes on comes after that, so that the two cannot meet and be one.
+/// Triggers `event` while the wrapper hangs, and waits until the job logs `line`. If the wrapper wrongly forwards the
+/// signal too, that copy arrives later, so the kernel cannot merge the two.
 #[track_caller]
-fn unhelped(nest: &Nest, wrapper: &Process, line: &str, event: impl FnOnce()) {
+fn while_wrapper_hangs(nest: &Nest, wrapper: &Process, line: &str, event: impl FnOnce()) {
     let hung = Hung::new(wrapper);
     event();
     until_seen(nest, line);
     drop(hung);
 }
 
-/// Waits until the process is stopped by job control.
+/// Waits until all `processes` are stopped by job control.
 #[track_caller]
 fn until_stopped(processes: &[&Process]) {
-    wait_until("both are stopped", SOON, || processes.iter().all(|process| process.state() == 'T'));
+    wait_until("all processes are stopped", SOON, || processes.iter().all(|process| process.state() == 'T'));
 }
 
 #[track_caller]
 fn until_running(processes: &[&Process]) {
-    wait_until("both go on", SOON, || processes.iter().all(|process| process.state() == 'S'));
+    wait_until("all processes have resumed", SOON, || processes.iter().all(|process| process.state() == 'S'));
 }
 
-/// The counting job in a terminal whose session `redlock-run` leads itself.
-fn counting_leader(server: &Server, nest: &Nest, python: &str) -> Pty {
-    nest.script("counts.py", COUNTS);
+/// Runs [`SIGNAL_LOGGER`] in a terminal with `redlock-run` as the session leader.
+fn start_logger_without_shell(server: &Server, nest: &Nest, python: &str) -> Pty {
+    nest.script("counts.py", SIGNAL_LOGGER);
     let run = Run::on(server, ["--key", KEY, python, "counts.py"]).in_dir(nest.dir());
     let pty = Pty::spawn(run.into_command());
     until_seen(nest, "ready");
     pty
 }
 
-/// Something that happens to a run, whose wrapper and job are given.
-type Act = fn(&Server, &Process, &Process);
+/// An action on a run. The arguments are the server, the wrapper and the job.
+type Action = fn(&Server, &Process, &Process);

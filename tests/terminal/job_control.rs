@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use nix::libc;
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 
-use super::{Desk, until_running, until_stopped};
+use super::{Terminal, until_running, until_stopped};
 use crate::support::jobs::KEY;
 use crate::support::lease::{dead_before, end_of_lease};
 use crate::support::nest::guard_of;
@@ -14,206 +14,207 @@ use crate::support::wait::SOON;
 use crate::support::{Nest, Run, Server, proc, wait_until};
 
 #[test]
-fn what_a_job_leaves_in_the_terminal_lives_on_and_is_not_waited_for() {
-    let mut desk = Desk::new();
-    desk.bash.type_line("redlock-run --key job sh -c 'sleep 600 & exit 0'");
-    desk.prompt();
-    assert_eq!(desk.status(), "0");
-    assert!(!desk.server.redis.exists(KEY));
-    assert!(!desk.nest.one("sleep").is_dead());
+fn a_background_process_of_the_job_survives_and_is_not_waited_for() {
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line("redlock-run --key job sh -c 'sleep 600 & exit 0'");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "0");
+    assert!(!terminal.server.redis.exists(KEY));
+    assert!(!terminal.nest.one("sleep").is_dead());
 }
 
-/// ^Z and `fg`, again and again, then ^C.
-fn suspended_and_resumed(options: &str) {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts(&format!("redlock-run {options} --key job sleep 600"), "sleep");
+/// ^Z and `fg`, three times, then ^C.
+fn suspend_and_resume(options: &str) {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job(&format!("redlock-run {options} --key job sleep 600"), "sleep");
     for _ in 0..3 {
-        desk.bash.pty.write("\x1a");
-        let shown = desk.prompt();
+        terminal.bash.pty.write("\x1a");
+        let shown = terminal.prompt();
         assert!(shown.contains("Stopped"), "{shown}");
         until_stopped(&[&wrapper, &job]);
-        let jobs = desk.bash.run("jobs");
+        let jobs = terminal.bash.run("jobs");
         assert!(jobs.contains("Stopped") && jobs.contains("redlock-run"), "{jobs}");
-        desk.bash.type_line("fg");
-        desk.bash.wait_for_foreground("redlock-run");
+        terminal.bash.type_line("fg");
+        terminal.bash.wait_for_foreground("redlock-run");
         until_running(&[&wrapper, &job]);
     }
-    desk.bash.pty.write("\x03");
-    desk.prompt();
-    assert_eq!(desk.status(), "130");
+    terminal.bash.pty.write("\x03");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130");
 }
 
 #[test]
-fn the_suspend_key_stops_run_and_job_and_fg_lets_both_go_on() {
-    suspended_and_resumed("");
+fn ctrl_z_stops_wrapper_and_job_and_fg_resumes_both() {
+    suspend_and_resume("");
 }
 
 #[test]
-fn the_suspend_key_and_fg_work_without_a_guard_too() {
-    suspended_and_resumed("--no-guard");
+fn ctrl_z_and_fg_work_without_a_guard() {
+    suspend_and_resume("--no-guard");
 }
 
 #[test]
-fn a_run_within_a_run_is_suspended_and_resumed_with_it() {
-    let mut desk = Desk::new();
-    desk.bash.type_line("redlock-run --key job redlock-run --key inner sleep 600");
-    let job = desk.nest.one("sleep");
-    let wrappers = desk.nest.all("redlock-run", 2);
+fn a_nested_run_is_suspended_and_resumed_with_the_outer_run() {
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line("redlock-run --key job redlock-run --key inner sleep 600");
+    let job = terminal.nest.one("sleep");
+    let wrappers = terminal.nest.all("redlock-run", 2);
     let all = [&wrappers[0], &wrappers[1], &job];
     for _ in 0..2 {
-        desk.bash.pty.write("\x1a");
-        desk.prompt();
+        terminal.bash.pty.write("\x1a");
+        terminal.prompt();
         until_stopped(&all);
-        desk.bash.type_line("fg");
-        desk.bash.wait_for_foreground("redlock-run");
+        terminal.bash.type_line("fg");
+        terminal.bash.wait_for_foreground("redlock-run");
         until_running(&all);
     }
-    desk.bash.pty.write("\x03");
-    desk.prompt();
-    assert_eq!(desk.status(), "130");
+    terminal.bash.pty.write("\x03");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130");
     assert!(all.iter().all(|process| process.is_dead()));
-    assert!(!desk.server.redis.exists("inner") && !desk.server.redis.exists(KEY));
+    assert!(!terminal.server.redis.exists("inner") && !terminal.server.redis.exists(KEY));
 }
 
-/// Not by the shell, which tells the whole group, but by somebody who knows the one pid.
+/// Unlike `fg`, which signals the whole group, `kill -CONT PID` reaches only the wrapper.
 #[test]
-fn a_suspended_run_that_is_continued_alone_takes_its_job_with_it() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("redlock-run --key job sleep 600", "sleep");
-    desk.bash.pty.write("\x1a");
-    desk.prompt();
+fn continuing_only_the_wrapper_also_resumes_the_job() {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --key job sleep 600", "sleep");
+    terminal.bash.pty.write("\x1a");
+    terminal.prompt();
     until_stopped(&[&wrapper, &job]);
     wrapper.signal(SIGCONT);
     until_running(&[&wrapper, &job]);
-    desk.bash.run("kill %1; wait %1");
-    assert_eq!(desk.status(), "143");
+    terminal.bash.run("kill %1; wait %1");
+    assert_eq!(terminal.status(), "143");
 }
 
-/// As cpulimit does all the time, which knows the job's pid.
+/// cpulimit does this to the job's pid all the time.
 #[test]
-fn a_run_whose_job_is_stopped_and_continued_from_elsewhere_goes_on_with_it() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("redlock-run --key job sleep 600", "sleep");
+fn the_wrapper_follows_when_only_the_job_is_stopped_and_continued() {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --key job sleep 600", "sleep");
     for _ in 0..10 {
         job.signal(SIGSTOP);
         until_stopped(&[&wrapper, &job]);
         job.signal(SIGCONT);
         until_running(&[&wrapper, &job]);
     }
-    // The shell has seen a job that stopped, and has its terminal back.
-    desk.prompt();
-    desk.bash.type_line("fg");
-    desk.bash.wait_for_foreground("redlock-run");
-    desk.bash.pty.write("\x1a");
+    // The shell saw the run stop and took the terminal back.
+    terminal.prompt();
+    terminal.bash.type_line("fg");
+    terminal.bash.wait_for_foreground("redlock-run");
+    terminal.bash.pty.write("\x1a");
     until_stopped(&[&wrapper, &job]);
-    desk.prompt();
-    desk.bash.type_line("fg");
+    terminal.prompt();
+    terminal.bash.type_line("fg");
     until_running(&[&wrapper, &job]);
-    desk.bash.pty.write("\x03");
-    desk.prompt();
-    assert_eq!(desk.status(), "130");
+    terminal.bash.pty.write("\x03");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130");
 }
 
 /// A script has no `fg`, and would wait for the run for ever.
 #[test]
-fn a_run_whose_stopped_job_is_killed_ends_with_it() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("sh -c 'redlock-run --key job sleep 600; echo ended with $?'", "sleep");
+fn the_run_ends_when_its_stopped_job_is_killed() {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) =
+        terminal.start_job("sh -c 'redlock-run --key job sleep 600; echo ended with $?'", "sleep");
     job.signal(SIGSTOP);
     until_stopped(&[&wrapper, &job]);
     job.signal(SIGKILL);
-    desk.bash.pty.read_until("ended with 137");
-    desk.prompt();
-    assert!(!desk.server.redis.exists(KEY));
+    terminal.bash.pty.read_until("ended with 137");
+    terminal.prompt();
+    assert!(!terminal.server.redis.exists(KEY));
 }
 
 #[test]
-fn a_suspended_job_goes_on_in_the_background_with_bg() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("redlock-run --ttl 5s --key job sleep 600", "sleep");
-    desk.bash.pty.write("\x1a");
-    desk.prompt();
+fn bg_resumes_a_suspended_job_and_its_renewals() {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --ttl 5s --key job sleep 600", "sleep");
+    terminal.bash.pty.write("\x1a");
+    terminal.prompt();
     until_stopped(&[&wrapper, &job]);
-    desk.bash.run("bg");
+    terminal.bash.run("bg");
     until_running(&[&wrapper, &job]);
-    let before = desk.server.redis.calls("pexpire");
-    wait_until("it is extended", SOON, || desk.server.redis.calls("pexpire") > before);
-    assert!(desk.bash.owns_the_terminal());
-    desk.bash.run("kill %1");
-    wait_until("the job is ended", SOON, || job.is_dead() && wrapper.is_dead());
+    let before = terminal.server.redis.calls("pexpire");
+    wait_until("the lease is renewed", SOON, || terminal.server.redis.calls("pexpire") > before);
+    assert!(terminal.bash.owns_the_terminal());
+    terminal.bash.run("kill %1");
+    wait_until("job and wrapper are dead", SOON, || job.is_dead() && wrapper.is_dead());
 }
 
 #[test]
 fn a_job_that_suspends_itself_suspends_the_run() {
-    let mut desk = Desk::new();
+    let mut terminal = Terminal::new();
     let line = "redlock-run --key job sh -c 'kill -STOP $$; echo went on; exit 5'";
-    desk.bash.type_line(line);
-    let shown = desk.prompt();
+    terminal.bash.type_line(line);
+    let shown = terminal.prompt();
     assert!(shown.contains("Stopped"), "{shown}");
-    desk.bash.type_line("fg");
-    desk.bash.pty.read_until("went on");
-    desk.prompt();
-    assert_eq!(desk.status(), "5");
+    terminal.bash.type_line("fg");
+    terminal.bash.pty.read_until("went on");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "5");
 }
 
 #[test]
-fn a_job_that_minds_the_suspend_key_is_not_stopped_by_us() {
-    let mut desk = Desk::new();
+fn a_job_that_handles_ctrl_z_is_not_stopped() {
+    let mut terminal = Terminal::new();
     let script = "trap 'echo minded' TSTP; echo >ready; while :; do read -t 1 key; done";
-    desk.bash.type_line(&format!("redlock-run --key job bash -c \"{script}\""));
-    wait_until("the job is ready", SOON, || desk.nest.has("ready"));
-    desk.bash.pty.write("\x1a");
-    desk.bash.pty.read_until("minded");
-    desk.bash.wait_for_foreground("redlock-run");
-    desk.bash.pty.write("\x03");
-    desk.prompt();
-    assert_eq!(desk.status(), "130");
+    terminal.bash.type_line(&format!("redlock-run --key job bash -c \"{script}\""));
+    wait_until("the job is ready", SOON, || terminal.nest.has("ready"));
+    terminal.bash.pty.write("\x1a");
+    terminal.bash.pty.read_until("minded");
+    terminal.bash.wait_for_foreground("redlock-run");
+    terminal.bash.pty.write("\x03");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130");
 }
 
 #[test]
 fn the_wait_for_the_lock_can_be_suspended_and_resumed() {
-    let mut desk = Desk::new();
-    desk.server.redis.tell(&["SET", KEY, "foreign"]);
-    desk.bash.type_line("redlock-run --key job echo ran");
-    desk.bash.pty.read_until("held by");
-    desk.bash.pty.write("\x1a");
-    let shown = desk.prompt();
+    let mut terminal = Terminal::new();
+    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.bash.type_line("redlock-run --key job echo ran");
+    terminal.bash.pty.read_until("held by");
+    terminal.bash.pty.write("\x1a");
+    let shown = terminal.prompt();
     assert!(shown.contains("Stopped"), "{shown}");
-    desk.bash.type_line("fg");
-    desk.bash.wait_for_foreground("redlock-run");
-    desk.server.redis.tell(&["DEL", KEY]);
-    desk.bash.pty.read_until("ran\r\n");
-    desk.prompt();
-    assert_eq!(desk.status(), "0");
+    terminal.bash.type_line("fg");
+    terminal.bash.wait_for_foreground("redlock-run");
+    terminal.server.redis.tell(&["DEL", KEY]);
+    terminal.bash.pty.read_until("ran\r\n");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "0");
 }
 
 /// containers/bubblewrap#369: a job in a group of its own is stopped at its first read.
 #[test]
 fn a_background_job_that_reads_waits_for_fg_and_then_reads() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("redlock-run --key job cat &", "cat");
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --key job cat &", "cat");
     until_stopped(&[&wrapper, &job]);
-    desk.bash.next_prompt();
-    assert!(desk.bash.owns_the_terminal());
-    desk.bash.type_line("fg");
-    desk.bash.wait_for_foreground("redlock-run");
+    terminal.bash.next_prompt();
+    assert!(terminal.bash.owns_the_terminal());
+    terminal.bash.type_line("fg");
+    terminal.bash.wait_for_foreground("redlock-run");
     until_running(&[&wrapper, &job]);
-    desk.bash.type_line("hello");
-    desk.bash.pty.read_until("hello\r\n");
-    desk.bash.pty.write("\x04");
-    desk.prompt();
-    assert_eq!(desk.status(), "0");
+    terminal.bash.type_line("hello");
+    terminal.bash.pty.read_until("hello\r\n");
+    terminal.bash.pty.write("\x04");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "0");
 }
 
-/// It is stopped again by the same signal before anybody has seen that it went on.
+/// After `bg`, the same signal stops the job again, before its parent can see that it resumed.
 #[test]
 fn a_job_that_reads_in_the_background_stops_the_run_each_time() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("redlock-run --key job cat &", "cat");
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --key job cat &", "cat");
     until_stopped(&[&wrapper, &job]);
-    desk.bash.next_prompt();
+    terminal.bash.next_prompt();
     for _ in 0..20 {
-        desk.bash.run("bg");
+        terminal.bash.run("bg");
         until_stopped(&[&wrapper, &job]);
     }
     job.signal(SIGKILL);
@@ -223,97 +224,99 @@ fn a_job_that_reads_in_the_background_stops_the_run_each_time() {
 
 #[test]
 fn a_background_job_leaves_the_terminal_to_the_shell() {
-    let mut desk = Desk::new();
-    let (_, job) = desk.starts("redlock-run --key job sh -c 'echo from behind; exec sleep 600' &", "sleep");
+    let mut terminal = Terminal::new();
+    let (_, job) =
+        terminal.start_job("redlock-run --key job sh -c 'echo from behind; exec sleep 600' &", "sleep");
     // Before the prompt or after it.
-    if !desk.bash.next_prompt().contains("from behind") {
-        desk.bash.pty.read_until("from behind\r\n");
+    if !terminal.bash.next_prompt().contains("from behind") {
+        terminal.bash.pty.read_until("from behind\r\n");
     }
-    assert!(desk.bash.owns_the_terminal());
-    assert_eq!(desk.bash.run("echo one$((1))").lines().last(), Some("one1"));
+    assert!(terminal.bash.owns_the_terminal());
+    assert_eq!(terminal.bash.run("echo one$((1))").lines().last(), Some("one1"));
     assert!(!job.is_dead());
-    desk.bash.run("kill %1; wait %1");
-    assert_eq!(desk.status(), "143");
+    terminal.bash.run("kill %1; wait %1");
+    assert_eq!(terminal.status(), "143");
 }
 
-/// `stty tostop` stops who writes from the background; our messages come from beside the job.
+/// With `stty tostop`, a background process that writes to the terminal is stopped. The wrapper's own messages must not
+/// stop the run.
 #[test]
-fn a_message_from_the_background_stops_nobody() {
-    let mut desk = Desk::new();
-    desk.server.redis.tell(&["SET", KEY, "foreign"]);
-    desk.bash.type_line("stty tostop; redlock-run -n --key job true & wait; echo \"status $?\"");
-    desk.bash.pty.read_until("held by");
-    desk.bash.pty.read_until("status");
+fn a_message_from_a_background_run_is_printed_despite_tostop() {
+    let mut terminal = Terminal::new();
+    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.bash.type_line("stty tostop; redlock-run -n --key job true & wait; echo \"status $?\"");
+    terminal.bash.pty.read_until("held by");
+    terminal.bash.pty.read_until("status");
 }
 
-/// `redlock-run … &`, and then something else is typed.
+/// A message would garble what the user types after `redlock-run … &`.
 #[test]
-fn a_wait_in_the_background_writes_nothing_between_what_is_typed() {
-    let mut desk = Desk::new();
-    desk.server.redis.tell(&["SET", KEY, "foreign"]);
-    desk.bash.run("redlock-run --key job sleep 600 &");
-    wait_until("it waits", SOON, || desk.nest.named("redlock-run").len() == 1);
-    // A second and a half on purpose: in the foreground there would be a line by then.
-    let shown = desk.bash.run("sleep 1.5; echo done");
+fn a_background_waiter_prints_nothing_until_fg() {
+    let mut terminal = Terminal::new();
+    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.bash.run("redlock-run --key job sleep 600 &");
+    wait_until("the wrapper has started", SOON, || terminal.nest.named("redlock-run").len() == 1);
+    // In the foreground, the waiter would print a message within 1.5 s.
+    let shown = terminal.bash.run("sleep 1.5; echo done");
     assert_eq!(shown.trim_end(), "done");
-    desk.bash.type_line("fg");
-    desk.bash.pty.read_until("held by");
+    terminal.bash.type_line("fg");
+    terminal.bash.pty.read_until("held by");
 }
 
 #[test]
 fn a_job_whose_lease_ends_while_it_is_suspended_is_killed_and_fg_gives_79() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("redlock-run --ttl 3s --key job sleep 600", "sleep");
-    desk.bash.pty.write("\x1a");
-    desk.prompt();
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --ttl 3s --key job sleep 600", "sleep");
+    terminal.bash.pty.write("\x1a");
+    terminal.prompt();
     until_stopped(&[&wrapper]);
-    dead_before(end_of_lease(&desk.server), &[job]);
-    desk.bash.type_line("fg");
-    desk.prompt();
-    assert_eq!(desk.status(), "79");
+    dead_before(end_of_lease(&terminal.server), &[job]);
+    terminal.bash.type_line("fg");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "79");
 }
 
 #[test]
 fn a_shell_with_job_control_may_be_the_job() {
-    let mut desk = Desk::new();
-    desk.bash.type_line("PS1='inner> ' redlock-run --key job bash --norc --noprofile -i");
-    desk.bash.pty.read_until("inner> ");
-    desk.bash.pty.write("sleep 600\n");
-    desk.nest.one("sleep");
-    desk.bash.pty.write("\x1a");
-    desk.bash.pty.read_until("Stopped");
-    desk.bash.pty.read_until("inner> ");
-    desk.bash.pty.write("fg\n");
-    wait_until("it goes on", SOON, || desk.nest.one("sleep").state() == 'S');
-    desk.bash.pty.write("\x03");
-    desk.bash.pty.read_until("inner> ");
-    desk.bash.pty.write("exit 6\n");
-    desk.prompt();
-    assert_eq!(desk.status(), "6");
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line("PS1='inner> ' redlock-run --key job bash --norc --noprofile -i");
+    terminal.bash.pty.read_until("inner> ");
+    terminal.bash.pty.write("sleep 600\n");
+    terminal.nest.one("sleep");
+    terminal.bash.pty.write("\x1a");
+    terminal.bash.pty.read_until("Stopped");
+    terminal.bash.pty.read_until("inner> ");
+    terminal.bash.pty.write("fg\n");
+    wait_until("sleep has resumed", SOON, || terminal.nest.one("sleep").state() == 'S');
+    terminal.bash.pty.write("\x03");
+    terminal.bash.pty.read_until("inner> ");
+    terminal.bash.pty.write("exit 6\n");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "6");
 }
 
-/// The inner shell has given the terminal to a group of its own, and cannot take it back.
+/// The inner shell makes another group the foreground group, and is killed before it can undo that.
 #[test]
-fn a_job_that_dies_with_the_terminal_in_other_hands_leaves_it_to_the_shell() {
-    let mut desk = Desk::new();
-    desk.bash.type_line("PS1='inner> ' redlock-run --key job bash --norc --noprofile -i");
-    desk.bash.pty.read_until("inner> ");
-    desk.bash.pty.write("sleep 600\n");
-    let sleep = desk.nest.one("sleep");
-    let wrapper = desk.nest.one("redlock-run");
+fn the_shell_regains_the_terminal_when_an_inner_shell_is_killed() {
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line("PS1='inner> ' redlock-run --key job bash --norc --noprofile -i");
+    terminal.bash.pty.read_until("inner> ");
+    terminal.bash.pty.write("sleep 600\n");
+    let sleep = terminal.nest.one("sleep");
+    let wrapper = terminal.nest.one("redlock-run");
     let inner = proc::children(guard_of(&wrapper).pid).remove(0);
     inner.signal(SIGKILL);
-    desk.prompt();
-    assert_eq!(desk.status(), "137");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "137");
     sleep.signal(SIGKILL);
 }
 
-/// In a session without job control (`ssh -t host …`, a container's terminal) the kernel throws the
-/// suspend key away: nobody could continue what it would stop.
+/// In a session without job control (`ssh -t host …`, a container's terminal), the kernel discards ^Z, because no shell
+/// could resume the stopped processes.
 #[test]
-fn the_suspend_key_stops_nothing_where_nobody_could_resume() {
+fn ctrl_z_stops_nothing_in_a_session_without_job_control() {
     for command in ["sleep 600", "redlock-run --key job sleep 600"] {
-        // Leading the session, or below a script that does.
+        // The command is the session leader, or a child of it.
         for line in [format!("exec {command}"), format!("{command}; exit $?")] {
             let server = Server::start();
             let nest = Nest::new();
@@ -321,11 +324,11 @@ fn the_suspend_key_stops_nothing_where_nobody_could_resume() {
             let mut pty = Pty::spawn(run.in_dir(nest.dir()).into_command());
             let job = nest.one("sleep");
             pty.write("\x1a");
-            // The terminal has taken the key when it takes the next, which ends the job.
+            // The terminal handles keys in order, so ^Z takes effect before ^C ends the job.
             pty.read_until("^Z");
             pty.write("\x03");
             assert_eq!(pty.wait().signal(), Some(libc::SIGINT), "{line}");
-            // A shell that leads the session dies of the key beside its job, not after it.
+            // A shell that leads the session dies of ^C too, without waiting for its job.
             if !line.starts_with("exec") {
                 wait_until("the job is dead", SOON, || job.is_dead());
             }
@@ -334,14 +337,14 @@ fn the_suspend_key_stops_nothing_where_nobody_could_resume() {
     }
 }
 
-/// The shell is gone, and with it whoever could say `fg`.
+/// Without the shell, no `fg` can resume the job.
 #[test]
-fn a_suspended_job_whose_shell_is_killed_ends_with_its_lease_and_so_does_the_run() {
-    let mut desk = Desk::new();
-    let (wrapper, job) = desk.starts("redlock-run --ttl 3s --key job sleep 600", "sleep");
-    desk.bash.pty.write("\x1a");
-    desk.prompt();
+fn a_suspended_run_and_its_job_end_after_the_shell_is_killed() {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --ttl 3s --key job sleep 600", "sleep");
+    terminal.bash.pty.write("\x1a");
+    terminal.prompt();
     until_stopped(&[&wrapper, &job]);
-    desk.bash.pty.leader().signal(SIGKILL);
-    wait_until("nothing is left", SOON, || job.is_dead() && wrapper.is_dead());
+    terminal.bash.pty.leader().signal(SIGKILL);
+    wait_until("job and wrapper are dead", SOON, || job.is_dead() && wrapper.is_dead());
 }

@@ -1,9 +1,9 @@
-//! What the terminal sends, it sends to the job: once. What a process sends, we pass on: once.
+//! The job gets each signal exactly once: directly if the terminal sends it, or through the wrapper if a process does.
 
 use nix::libc;
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 
-use super::{COUNTS, Desk, counting_leader, seen_until_the_fence, unhelped};
+use super::{SIGNAL_LOGGER, Terminal, finish_logger, start_logger_without_shell, while_wrapper_hangs};
 use crate::support::hang::Hung;
 use crate::support::jobs::{KEY, QUEUES};
 use crate::support::lease::held_until_dead;
@@ -13,98 +13,98 @@ use crate::support::{Nest, Process, Server, proc, tools, wait_until};
 
 /// GoogleCloudPlatform/berglas#158, astral-sh/uv#11009: two interrupts for one ^C.
 #[test]
-fn one_interrupt_key_is_one_interrupt() {
-    let Some(python) = tools::python("one_interrupt_key_is_one_interrupt") else { return };
-    let mut desk = Desk::new();
-    let wrapper = desk.counts(&python);
+fn ctrl_c_and_ctrl_backslash_each_reach_the_job_once() {
+    let Some(python) = tools::python("ctrl_c_and_ctrl_backslash_each_reach_the_job_once") else { return };
+    let mut terminal = Terminal::new();
+    let wrapper = terminal.start_logger(&python);
     for (key, name) in [("\x03", "SIGINT"), ("\x1c", "SIGQUIT")] {
-        unhelped(&desk.nest, &wrapper, name, || desk.bash.pty.write(key));
+        while_wrapper_hangs(&terminal.nest, &wrapper, name, || terminal.bash.pty.write(key));
     }
-    assert_eq!(seen_until_the_fence(&desk.nest, &wrapper), "SIGINT SIGQUIT");
-    desk.prompt();
-    assert_eq!(desk.status(), "0");
+    assert_eq!(finish_logger(&terminal.nest, &wrapper), "SIGINT SIGQUIT");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "0");
 }
 
 #[test]
-fn one_interrupt_key_is_one_interrupt_without_a_shell() {
-    let Some(python) = tools::python("one_interrupt_key_is_one_interrupt_without_a_shell") else { return };
+fn ctrl_c_reaches_the_job_once_without_a_shell() {
+    let Some(python) = tools::python("ctrl_c_reaches_the_job_once_without_a_shell") else { return };
     let server = Server::start();
     let nest = Nest::new();
-    let mut pty = counting_leader(&server, &nest, &python);
+    let mut pty = start_logger_without_shell(&server, &nest, &python);
     let wrapper = pty.leader();
-    unhelped(&nest, &wrapper, "SIGINT", || pty.write("\x03"));
-    assert_eq!(seen_until_the_fence(&nest, &wrapper), "SIGINT");
+    while_wrapper_hangs(&nest, &wrapper, "SIGINT", || pty.write("\x03"));
+    assert_eq!(finish_logger(&nest, &wrapper), "SIGINT");
     assert!(pty.wait().success());
 }
 
 #[test]
-fn signals_sent_by_a_process_are_passed_on_exactly_once() {
-    let Some(python) = tools::python("signals_sent_by_a_process_are_passed_on_exactly_once") else { return };
-    let mut desk = Desk::new();
-    let wrapper = desk.counts(&python);
+fn signals_sent_by_a_process_are_forwarded_exactly_once() {
+    let Some(python) = tools::python("signals_sent_by_a_process_are_forwarded_exactly_once") else { return };
+    let mut terminal = Terminal::new();
+    let wrapper = terminal.start_logger(&python);
     let signals = [SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, Signal::SIGALRM, Signal::SIGWINCH];
-    let mut wanted = Vec::new();
+    let mut expected = Vec::new();
     for signal in signals {
         wrapper.signal(signal);
-        desk.until_seen(signal.as_str());
-        wanted.push(signal.as_str());
+        terminal.until_seen(signal.as_str());
+        expected.push(signal.as_str());
     }
-    assert_eq!(seen_until_the_fence(&desk.nest, &wrapper), wanted.join(" "));
-    desk.prompt();
+    assert_eq!(finish_logger(&terminal.nest, &wrapper), expected.join(" "));
+    terminal.prompt();
 }
 
-/// The guard may see the leader's end before the wrapper, which has just signalled it, goes on.
+/// The guard may see the leader die before the wrapper returns from kill(2). strace forces that order.
 #[test]
-fn what_a_leader_leaves_gets_its_signal_however_fast_the_leader_dies() {
-    let name = "what_a_leader_leaves_gets_its_signal_however_fast_the_leader_dies";
+fn leftovers_get_the_signal_even_if_the_leader_dies_at_once() {
+    let name = "leftovers_get_the_signal_even_if_the_leader_dies_at_once";
     let Some(strace) = tools::find(name, "strace") else { return };
-    let mut desk = Desk::new();
-    let slowly = format!("{} -f -qq -o /dev/null -e inject=kill:delay_exit=500000", strace.display());
+    let mut terminal = Terminal::new();
+    let delay_kill = format!("{} -f -qq -o /dev/null -e inject=kill:delay_exit=500000", strace.display());
     let job = "redlock-run --kill-after 60s --key job sh -c 'sleep 600; true'";
-    let (wrapper, left) = desk.starts(&format!("{slowly} {job}"), "sleep");
+    let (wrapper, leftover) = terminal.start_job(&format!("{delay_kill} {job}"), "sleep");
     wrapper.signal(SIGTERM);
-    wait_until("the rest of the job ends, too", SOON, || left.is_dead());
-    desk.prompt();
+    wait_until("the rest of the job ends, too", SOON, || leftover.is_dead());
+    terminal.prompt();
 }
 
-/// A run that has its lock, and whose guard hangs before it starts the job; with the wrapper.
-fn about_to_start() -> (Desk, Process, Hung) {
-    let mut desk = Desk::new();
-    desk.server.redis.tell(&["SET", KEY, "foreign"]);
-    desk.bash.type_line("redlock-run --key job sleep 600");
-    desk.bash.pty.read_until("held by");
-    let wrapper = desk.nest.one("redlock-run");
+/// Starts a run that acquires its lock while the guard hangs, so the job cannot start. The process is the wrapper.
+fn about_to_start() -> (Terminal, Process, Hung) {
+    let mut terminal = Terminal::new();
+    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.bash.type_line("redlock-run --key job sleep 600");
+    terminal.bash.pty.read_until("held by");
+    let wrapper = terminal.nest.one("redlock-run");
     let hung = Hung::new(&guard_of(&wrapper));
-    desk.server.redis.tell(&["DEL", KEY]);
-    wait_until("the wrapper has said go", SOON, || supervises(&wrapper));
-    (desk, wrapper, hung)
+    terminal.server.redis.tell(&["DEL", KEY]);
+    wait_until("the wrapper has asked the guard to start the job", SOON, || supervises(&wrapper));
+    (terminal, wrapper, hung)
 }
 
-/// Between the lock and the job's start nobody is in the foreground but we.
+/// Between the acquisition and the job's start, only the wrapper is in the foreground group.
 #[test]
-fn a_key_before_the_job_has_started_is_not_lost() {
+fn a_key_pressed_before_the_job_starts_is_not_lost() {
     for (key, shown, status) in [("\x03", "^C", "130"), ("\x1a", "^Z", "148")] {
-        let (mut desk, _, hung) = about_to_start();
-        desk.bash.pty.write(key);
-        desk.bash.pty.read_until(shown);
+        let (mut terminal, _, hung) = about_to_start();
+        terminal.bash.pty.write(key);
+        terminal.bash.pty.read_until(shown);
         drop(hung);
-        desk.prompt();
-        assert_eq!(desk.status(), status, "{shown}");
-        for process in desk.nest.processes() {
+        terminal.prompt();
+        assert_eq!(terminal.status(), status, "{shown}");
+        for process in terminal.nest.processes() {
             process.signal(Signal::SIGKILL);
         }
     }
 }
 
-/// The job is in the terminal's group by the time that the wrapper comes to look at the key.
+/// The job misses the signal, but has joined the foreground group by the time the wrapper handles it.
 #[test]
-fn a_key_that_the_wrapper_sees_after_the_job_is_there_is_not_lost() {
+fn a_key_pressed_before_the_fork_and_handled_after_it_is_not_lost() {
     for (key, shown, status) in [("\x03", "^C", "130"), ("\x1a", "^Z", "148")] {
-        let (mut desk, wrapper, guard_hung) = about_to_start();
+        let (mut terminal, wrapper, guard_hung) = about_to_start();
         let guard = guard_of(&wrapper);
         let wrapper_hung = Hung::new(&wrapper);
-        desk.bash.pty.write(key);
-        desk.bash.pty.read_until(shown);
+        terminal.bash.pty.write(key);
+        terminal.bash.pty.read_until(shown);
         drop(guard_hung);
         let group = |process: &Process| process.stat().map(|stat| stat.pgrp);
         wait_until("the job is in the wrapper's group, and waits", SOON, || {
@@ -112,120 +112,119 @@ fn a_key_that_the_wrapper_sees_after_the_job_is_there_is_not_lost() {
             jobs.iter().any(|job| group(job) == group(&wrapper) && job.state() == 'S')
         });
         drop(wrapper_hung);
-        desk.prompt();
-        assert_eq!(desk.status(), status, "{shown}");
-        for process in desk.nest.processes() {
+        terminal.prompt();
+        assert_eq!(terminal.status(), status, "{shown}");
+        for process in terminal.nest.processes() {
             process.signal(Signal::SIGKILL);
         }
     }
 }
 
-/// Standard signals that come twice at once are one; real-time signals are counted.
+/// Uses real-time signals, which are queued. Two pending standard signals would merge and hide a duplicate.
 #[test]
-fn no_signal_sent_by_a_process_is_doubled() {
-    let Some(python) = tools::python("no_signal_sent_by_a_process_is_doubled") else { return };
-    let mut desk = Desk::new();
-    desk.nest.script("queues.py", QUEUES);
-    desk.bash.type_line(&format!("redlock-run --key job {python} queues.py"));
-    desk.bash.pty.read_until("ready\r\n");
-    let wrapper = desk.nest.one("redlock-run");
+fn no_signal_sent_by_a_process_is_duplicated() {
+    let Some(python) = tools::python("no_signal_sent_by_a_process_is_duplicated") else { return };
+    let mut terminal = Terminal::new();
+    terminal.nest.script("queues.py", QUEUES);
+    terminal.bash.type_line(&format!("redlock-run --key job {python} queues.py"));
+    terminal.bash.pty.read_until("ready\r\n");
+    let wrapper = terminal.nest.one("redlock-run");
     for _ in 0..20 {
         wrapper.signal_number(libc::SIGRTMIN() + 5);
     }
     wrapper.signal_number(libc::SIGRTMIN() + 6);
-    desk.bash.pty.read_until("count=20\r\n");
-    desk.prompt();
+    terminal.bash.pty.read_until("count=20\r\n");
+    terminal.prompt();
 }
 
-/// In a terminal a job's group is also ours: we get what it sends there, and do not send it back.
+/// In a terminal, the wrapper shares the job's group. It gets the signal too, and must not forward it.
 #[test]
-fn a_job_that_signals_its_group_meets_it_once_and_ends_as_it_likes() {
-    let mut desk = Desk::new();
-    // Half a second for what might come back, which nobody announces; then 4 and one for each.
-    desk.nest.script("job", "n=0; trap 'n=$((n+1))' TERM; kill -TERM 0; sleep 0.5; exit $((n + 4))");
-    desk.bash.run("redlock-run --key job sh ./job");
-    assert_eq!(desk.status(), "5");
+fn a_job_that_signals_its_own_group_gets_the_signal_once() {
+    let mut terminal = Terminal::new();
+    // The job waits 0.5 s for a possible duplicate, then exits with 4 plus the number of TERMs.
+    terminal.nest.script("job", "n=0; trap 'n=$((n+1))' TERM; kill -TERM 0; sleep 0.5; exit $((n + 4))");
+    terminal.bash.run("redlock-run --key job sh ./job");
+    assert_eq!(terminal.status(), "5");
 }
 
 #[test]
-fn an_interrupt_key_ends_the_job_and_the_shells_loop() {
-    let mut desk = Desk::new();
+fn ctrl_c_ends_the_job_and_the_shells_loop() {
+    let mut terminal = Terminal::new();
     let line = "for i in 1 2 3; do redlock-run --key job sleep 600; echo again; done";
-    desk.starts(line, "sleep");
-    desk.bash.pty.write("\x03");
-    let shown = desk.prompt();
+    terminal.start_job(line, "sleep");
+    terminal.bash.pty.write("\x03");
+    let shown = terminal.prompt();
     assert!(!shown.contains("again"), "{shown}");
-    assert_eq!(desk.status(), "130");
-    assert!(!desk.server.redis.exists(KEY));
-    assert!(desk.nest.named("sleep").is_empty());
+    assert_eq!(terminal.status(), "130");
+    assert!(!terminal.server.redis.exists(KEY));
+    assert!(terminal.nest.named("sleep").is_empty());
 }
 
 #[test]
-fn an_interrupt_key_ends_the_wait_for_the_lock() {
-    let mut desk = Desk::new();
-    desk.server.redis.tell(&["SET", KEY, "foreign"]);
-    desk.bash.type_line("redlock-run --key job sleep 600");
-    desk.bash.pty.read_until("held by");
-    desk.bash.pty.write("\x03");
-    desk.prompt();
-    assert_eq!(desk.status(), "130");
+fn ctrl_c_ends_the_wait_for_the_lock() {
+    let mut terminal = Terminal::new();
+    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.bash.type_line("redlock-run --key job sleep 600");
+    terminal.bash.pty.read_until("held by");
+    terminal.bash.pty.write("\x03");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130");
 }
 
 #[test]
-fn an_interrupt_key_leaves_the_lock_to_a_subshell_that_cleans_up() {
-    let mut desk = Desk::new();
-    // A shell's `&` lets its command ignore INT for good; env undoes that.
-    let cleans = "trap 'sleep 5; echo >clean; exit 0' INT; echo >ready; while :; do sleep 0.02; done";
-    desk.nest.script("job", &format!("env --default-signal sh -c \"{cleans}\" & exec sleep 600"));
-    desk.bash.type_line("redlock-run --ttl 4s --key job sh ./job");
-    wait_until("the subshell is ready", SOON, || desk.nest.has("ready"));
-    let leader = proc::children(guard_of(&desk.nest.one("redlock-run")).pid).remove(0);
+fn after_ctrl_c_the_lock_is_held_while_a_subshell_cleans_up() {
+    let mut terminal = Terminal::new();
+    // A command started with `&` ignores INT and cannot trap it; env restores the default.
+    let cleanup = "trap 'sleep 5; echo >clean; exit 0' INT; echo >ready; while :; do sleep 0.02; done";
+    terminal.nest.script("job", &format!("env --default-signal sh -c \"{cleanup}\" & exec sleep 600"));
+    terminal.bash.type_line("redlock-run --ttl 4s --key job sh ./job");
+    wait_until("the subshell is ready", SOON, || terminal.nest.has("ready"));
+    let leader = proc::children(guard_of(&terminal.nest.one("redlock-run")).pid).remove(0);
     let subshell = proc::children(leader.pid).remove(0);
-    desk.bash.pty.write("\x03");
-    held_until_dead(&desk.server, &[leader, subshell]);
-    desk.prompt();
-    assert_eq!(desk.status(), "130", "the leader's");
-    assert!(desk.nest.has("clean"));
-    assert!(!desk.server.redis.exists(KEY));
+    terminal.bash.pty.write("\x03");
+    held_until_dead(&terminal.server, &[leader, subshell]);
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130", "the leader's status");
+    assert!(terminal.nest.has("clean"));
+    assert!(!terminal.server.redis.exists(KEY));
 }
 
 #[test]
-fn a_subshell_that_does_not_end_after_an_interrupt_key_is_killed_after_kill_after() {
-    let mut desk = Desk::new();
+fn a_subshell_that_ignores_ctrl_c_is_killed_when_kill_after_expires() {
+    let mut terminal = Terminal::new();
     let script = "(trap '' INT; echo >ready; exec tail -f /dev/null) & wait";
-    desk.bash.type_line(&format!("redlock-run --kill-after 300ms --key job sh -c \"{script}\""));
-    wait_until("the subshell is ready", SOON, || desk.nest.has("ready"));
-    let left = desk.nest.one("tail");
-    desk.bash.pty.write("\x03");
-    held_until_dead(&desk.server, &[left]);
-    desk.prompt();
-    assert_eq!(desk.status(), "130");
+    terminal.bash.type_line(&format!("redlock-run --kill-after 300ms --key job sh -c \"{script}\""));
+    wait_until("the subshell is ready", SOON, || terminal.nest.has("ready"));
+    let leftover = terminal.nest.one("tail");
+    terminal.bash.pty.write("\x03");
+    held_until_dead(&terminal.server, &[leftover]);
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130");
 }
 
 #[test]
-fn an_interrupt_key_is_one_interrupt_while_standard_input_is_a_pipe() {
-    let Some(python) = tools::python("an_interrupt_key_is_one_interrupt_while_standard_input_is_a_pipe")
-    else {
+fn ctrl_c_reaches_the_job_once_when_stdin_is_a_pipe() {
+    let Some(python) = tools::python("ctrl_c_reaches_the_job_once_when_stdin_is_a_pipe") else {
         return;
     };
-    let mut desk = Desk::new();
-    desk.nest.script("counts.py", COUNTS);
-    desk.bash.type_line(&format!("echo dump | redlock-run --key job {python} counts.py"));
-    desk.until_seen("ready");
-    let wrapper = desk.nest.one("redlock-run");
-    unhelped(&desk.nest, &wrapper, "SIGINT", || desk.bash.pty.write("\x03"));
-    assert_eq!(seen_until_the_fence(&desk.nest, &wrapper), "SIGINT");
-    desk.prompt();
+    let mut terminal = Terminal::new();
+    terminal.nest.script("counts.py", SIGNAL_LOGGER);
+    terminal.bash.type_line(&format!("echo dump | redlock-run --key job {python} counts.py"));
+    terminal.until_seen("ready");
+    let wrapper = terminal.nest.one("redlock-run");
+    while_wrapper_hangs(&terminal.nest, &wrapper, "SIGINT", || terminal.bash.pty.write("\x03"));
+    assert_eq!(finish_logger(&terminal.nest, &wrapper), "SIGINT");
+    terminal.prompt();
 }
 
 #[test]
 fn a_change_of_the_window_size_reaches_the_job_once() {
     let Some(python) = tools::python("a_change_of_the_window_size_reaches_the_job_once") else { return };
-    let mut desk = Desk::new();
-    let wrapper = desk.counts(&python);
-    unhelped(&desk.nest, &wrapper, "SIGWINCH", || desk.bash.pty.resize(47, 111));
-    assert_eq!(seen_until_the_fence(&desk.nest, &wrapper), "SIGWINCH");
-    desk.prompt();
-    let size = desk.bash.run("redlock-run --key job stty size");
+    let mut terminal = Terminal::new();
+    let wrapper = terminal.start_logger(&python);
+    while_wrapper_hangs(&terminal.nest, &wrapper, "SIGWINCH", || terminal.bash.pty.resize(47, 111));
+    assert_eq!(finish_logger(&terminal.nest, &wrapper), "SIGWINCH");
+    terminal.prompt();
+    let size = terminal.bash.run("redlock-run --key job stty size");
     assert_eq!(size.trim(), "47 111");
 }

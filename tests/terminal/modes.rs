@@ -1,16 +1,17 @@
-//! What the terminal is like after a run, and whose it is.
+//! The terminal's modes and foreground group after a run.
 
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 use nix::sys::termios::{LocalFlags, Termios};
 
-use super::{Act, Desk};
+use super::{Action, Terminal};
 use crate::support::jobs::KEY;
 use crate::support::nest::guard_of;
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
 use crate::support::{Nest, Run, Server, wait_until};
 
-/// Runs a script in a terminal whose shell does not look after its modes, as bash would.
+/// Returns the terminal's modes before and after `script`. Uses `sh -c`, since an interactive bash restores them
+/// itself.
 fn modes_after(script: &str, during: impl Fn(&Server, &Nest)) -> [Termios; 2] {
     let server = Server::start();
     let nest = Nest::new();
@@ -25,10 +26,10 @@ fn modes_after(script: &str, during: impl Fn(&Server, &Nest)) -> [Termios; 2] {
     [before, pty.modes()]
 }
 
-/// Turns echo and line editing off, and has no chance to turn them on again.
+/// The start of a command whose job turns echo and line editing off. Each test adds the rest and the closing quote.
 const CHANGES_MODES: &str = "redlock-run --ttl 3s --key job sh -c 'stty -echo -icanon; echo >ready; ";
 
-fn is_ready(nest: &Nest) {
+fn wait_for_changed_modes(nest: &Nest) {
     wait_until("the modes are changed", SOON, || nest.has("ready"));
 }
 
@@ -45,18 +46,18 @@ fn the_modes_are_restored_after_a_job_that_a_signal_killed() {
 fn the_modes_are_restored_after_a_job_whose_lock_was_lost() {
     let script = format!("{CHANGES_MODES} trap \"\" TERM; while :; do sleep 0.05; done'");
     let [before, after] = modes_after(&script, |server, nest| {
-        is_ready(nest);
+        wait_for_changed_modes(nest);
         server.redis.tell(&["DEL", KEY]);
     });
     assert_eq!(before.local_flags, after.local_flags);
 }
 
-/// Told to end, it does so with a number, as if all were well.
+/// The job traps TERM and exits with a status, which looks like a normal exit.
 #[test]
-fn the_modes_are_restored_after_a_job_that_ended_since_its_lock_was_lost() {
+fn the_modes_are_restored_when_the_job_traps_term_after_losing_its_lock() {
     let script = format!("{CHANGES_MODES} trap \"exit 3\" TERM; while :; do sleep 0.05; done'");
     let [before, after] = modes_after(&script, |server, nest| {
-        is_ready(nest);
+        wait_for_changed_modes(nest);
         server.redis.tell(&["DEL", KEY]);
     });
     assert_eq!(before.local_flags, after.local_flags);
@@ -66,14 +67,14 @@ fn the_modes_are_restored_after_a_job_that_ended_since_its_lock_was_lost() {
 fn the_modes_are_restored_after_a_job_whose_guard_was_killed() {
     let script = format!("{CHANGES_MODES} exec tail -f /dev/null'");
     let [before, after] = modes_after(&script, |_, nest| {
-        is_ready(nest);
+        wait_for_changed_modes(nest);
         guard_of(&nest.one("redlock-run")).signal(SIGKILL);
     });
     assert_eq!(before.local_flags, after.local_flags);
 }
 
 #[test]
-fn modes_that_a_job_left_by_its_own_will_stay() {
+fn the_modes_are_not_restored_after_a_normal_exit() {
     let script = format!("{CHANGES_MODES} exit 3'");
     let [before, after] = modes_after(&script, |_, _| {});
     let changed = LocalFlags::ECHO | LocalFlags::ICANON;
@@ -82,25 +83,25 @@ fn modes_that_a_job_left_by_its_own_will_stay() {
 }
 
 #[test]
-fn the_shell_owns_the_terminal_after_every_end() {
-    let mut desk = Desk::new();
-    desk.bash.run("redlock-run --key job true");
-    assert!(desk.bash.owns_the_terminal(), "after a success");
-    desk.bash.run("redlock-run --key job no-such-command");
-    assert!(desk.bash.owns_the_terminal(), "after a missing command");
+fn the_shell_owns_the_terminal_however_the_run_ends() {
+    let mut terminal = Terminal::new();
+    terminal.bash.run("redlock-run --key job true");
+    assert!(terminal.bash.owns_the_terminal(), "after a success");
+    terminal.bash.run("redlock-run --key job no-such-command");
+    assert!(terminal.bash.owns_the_terminal(), "after a missing command");
     for (what, act, status) in ENDS {
-        let (wrapper, job) = desk.starts("redlock-run --ttl 3s --key job sleep 600", "sleep");
-        act(&desk.server, &wrapper, &job);
-        desk.bash.next_prompt();
-        assert!(desk.bash.owns_the_terminal(), "after {what}");
-        assert_eq!(desk.status(), status, "after {what}");
-        wait_until("nothing is left", SOON, || desk.nest.named("sleep").is_empty());
-        wait_until("the lock is free", SOON, || !desk.server.redis.exists(KEY));
+        let (wrapper, job) = terminal.start_job("redlock-run --ttl 3s --key job sleep 600", "sleep");
+        act(&terminal.server, &wrapper, &job);
+        terminal.bash.next_prompt();
+        assert!(terminal.bash.owns_the_terminal(), "after {what}");
+        assert_eq!(terminal.status(), status, "after {what}");
+        wait_until("the job is dead", SOON, || terminal.nest.named("sleep").is_empty());
+        wait_until("the lock is free", SOON, || !terminal.server.redis.exists(KEY));
     }
 }
 
 /// Ways in which a run can end, and its status in the shell.
-const ENDS: [(&str, Act, &str); 5] = [
+const ENDS: [(&str, Action, &str); 5] = [
     ("a killed job", |_, _, job| job.signal(SIGKILL), "137"),
     ("a killed wrapper", |_, wrapper, _| wrapper.signal(SIGKILL), "137"),
     ("a killed guard", |_, wrapper, _| guard_of(wrapper).signal(SIGKILL), "137"),

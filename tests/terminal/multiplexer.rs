@@ -1,16 +1,16 @@
-//! A terminal within a terminal.
+//! Runs inside tmux.
 
-use super::{COUNTS, seen_until_the_fence, until_running, until_seen, until_stopped};
+use super::{SIGNAL_LOGGER, finish_logger, until_running, until_seen, until_stopped};
 use crate::support::wait::SOON;
 use crate::support::{Nest, Run, Server, tools, wait_until};
 
 #[test]
-fn in_a_terminal_multiplexer_keys_and_job_control_work_too() {
-    let test = "in_a_terminal_multiplexer_keys_and_job_control_work_too";
+fn keys_and_job_control_work_in_tmux() {
+    let test = "keys_and_job_control_work_in_tmux";
     let (Some(python), Some(_)) = (tools::python(test), tools::find(test, "tmux")) else { return };
     let server = Server::start();
     let nest = Nest::new();
-    nest.script("counts.py", COUNTS);
+    nest.script("counts.py", SIGNAL_LOGGER);
     let tmux = Tmux { server: &server, nest: &nest };
     let keys = |keys: &[&str]| tmux.command(&[&["send-keys", "-t", "t"], keys].concat());
     tmux.command(&["new-session", "-d", "-s", "t", "env PS1='ready> ' bash --norc --noprofile -i"]);
@@ -23,17 +23,17 @@ fn in_a_terminal_multiplexer_keys_and_job_control_work_too() {
     until_stopped(&[&wrapper]);
     keys(&["fg", "Enter"]);
     until_running(&[&wrapper]);
-    assert_eq!(seen_until_the_fence(&nest, &wrapper), "SIGINT");
+    assert_eq!(finish_logger(&nest, &wrapper), "SIGINT");
     wait_until("the run is over", SOON, || wrapper.is_dead());
     keys(&["redlock-run --key job sleep 600", "Enter"]);
     nest.one("sleep");
     keys(&["C-c"]);
     keys(&["echo status=$? >status", "Enter"]);
-    wait_until("the status is there", SOON, || nest.has("status"));
+    wait_until("the status is written", SOON, || nest.has("status"));
     assert_eq!(nest.read("status"), "status=130");
 }
 
-/// A multiplexer, whose server puts itself behind everything and outlives each command.
+/// A tmux server. It runs as a daemon and outlives each command, so it is killed on drop.
 struct Tmux<'a> {
     server: &'a Server,
     nest: &'a Nest,

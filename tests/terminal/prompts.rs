@@ -2,38 +2,31 @@
 
 use nix::sys::termios::LocalFlags;
 
-use super::Desk;
+use super::Terminal;
 use crate::support::wait::SOON;
 use crate::support::{tools, wait_until};
 
 #[test]
 fn a_job_reads_a_secret_with_the_echo_off() {
-    let mut desk = Desk::new();
-    desk.bash.type_line("redlock-run --key job bash -c 'read -s -p \"secret: \" x; echo; echo got=$x'");
-    desk.bash.pty.read_until("secret: ");
-    wait_until("the echo is off", SOON, || !desk.echoes());
-    desk.bash.pty.write("opensesame\n");
-    let shown = desk.bash.pty.read_until("got=");
-    assert!(!shown.contains("opensesame"), "{shown}");
-    desk.bash.pty.read_until("opensesame");
-    desk.prompt();
-    assert_eq!(desk.status(), "0");
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line("redlock-run --key job bash -c 'read -s -p \"secret: \" x; echo; echo got=$x'");
+    terminal.enter_password("secret: ");
 }
 
-/// A python that asks for a password, from `/dev/tty`, and says what it got.
-fn asks(python: &str) -> String {
+/// A Python command that reads a password from `/dev/tty` and prints it.
+fn password_prompt(python: &str) -> String {
     format!("{python} -c \"import getpass; print('got=' + getpass.getpass('password: '))\"")
 }
 
-impl Desk {
+impl Terminal {
     fn echoes(&self) -> bool {
         self.bash.pty.modes().local_flags.contains(LocalFlags::ECHO)
     }
 
-    /// Answers the prompt of [`asks`].
+    /// Answers `prompt`, and asserts that the job gets the password without an echo and exits 0.
     #[track_caller]
-    fn answers_the_password(&mut self) {
-        self.bash.pty.read_until("password: ");
+    fn enter_password(&mut self, prompt: &str) {
+        self.bash.pty.read_until(prompt);
         wait_until("the echo is off", SOON, || !self.echoes());
         self.bash.pty.write("opensesame\n");
         let shown = self.bash.pty.read_until("got=");
@@ -48,79 +41,80 @@ impl Desk {
 #[test]
 fn a_password_prompt_on_the_terminal_works() {
     let Some(python) = tools::python("a_password_prompt_on_the_terminal_works") else { return };
-    let mut desk = Desk::new();
-    desk.bash.type_line(&format!("redlock-run --key job {}", asks(&python)));
-    desk.answers_the_password();
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line(&format!("redlock-run --key job {}", password_prompt(&python)));
+    terminal.enter_password("password: ");
 }
 
-/// It must be in a group that `fg` can bring forward.
+/// The job must be in the group that `fg` brings to the foreground.
 #[test]
-fn a_job_from_the_background_can_be_brought_forward_for_its_password() {
-    let test = "a_job_from_the_background_can_be_brought_forward_for_its_password";
+fn a_background_job_reads_a_password_after_fg() {
+    let test = "a_background_job_reads_a_password_after_fg";
     let Some(python) = tools::python(test) else { return };
-    let mut desk = Desk::new();
-    desk.bash.run(&format!("redlock-run --key job {} </dev/null &", asks(&python)));
-    wait_until("it stops at the prompt", SOON, || desk.bash.run("jobs").contains("Stopped"));
-    desk.bash.type_line("fg");
-    desk.answers_the_password();
+    let mut terminal = Terminal::new();
+    terminal.bash.run(&format!("redlock-run --key job {} </dev/null &", password_prompt(&python)));
+    wait_until("the job stops at the prompt", SOON, || terminal.bash.run("jobs").contains("Stopped"));
+    terminal.bash.type_line("fg");
+    terminal.enter_password("password: ");
 }
 
 #[test]
-fn a_password_prompt_on_the_terminal_works_while_standard_input_is_a_pipe() {
-    let Some(python) =
-        tools::python("a_password_prompt_on_the_terminal_works_while_standard_input_is_a_pipe")
-    else {
+fn a_password_prompt_works_when_stdin_is_a_pipe() {
+    let Some(python) = tools::python("a_password_prompt_works_when_stdin_is_a_pipe") else {
         return;
     };
-    let mut desk = Desk::new();
-    desk.bash.type_line(&format!("echo dump | redlock-run --key job {}", asks(&python)));
-    desk.answers_the_password();
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line(&format!("echo dump | redlock-run --key job {}", password_prompt(&python)));
+    terminal.enter_password("password: ");
 }
 
 #[test]
-fn a_job_reads_the_terminal_and_a_pipe_side_by_side() {
-    let mut desk = Desk::new();
+fn a_job_reads_from_both_the_terminal_and_a_pipe() {
+    let mut terminal = Terminal::new();
     let job = "sh -c 'read p </dev/tty; read q; echo p=$p q=$q'";
-    desk.bash.type_line(&format!("echo piped | redlock-run --key job {job}"));
-    desk.nest.one("redlock-run");
-    desk.bash.type_line("typed");
-    desk.bash.pty.read_until("p=typed q=piped");
-    desk.prompt();
+    terminal.bash.type_line(&format!("echo piped | redlock-run --key job {job}"));
+    terminal.nest.one("redlock-run");
+    terminal.bash.type_line("typed");
+    terminal.bash.pty.read_until("p=typed q=piped");
+    terminal.prompt();
 }
 
 #[test]
 fn the_jobs_stty_changes_the_terminal() {
-    let mut desk = Desk::new();
-    let shown = desk.bash.run("redlock-run --key job stty -echo rows 33 columns 99; stty -a; stty echo");
+    let mut terminal = Terminal::new();
+    let shown = terminal.bash.run("redlock-run --key job stty -echo rows 33 columns 99; stty -a; stty echo");
     assert!(shown.contains(" -echo ") && shown.contains("rows 33; columns 99"), "{shown}");
 }
 
-/// A pager shows 500 lines and takes keys, started by `line`.
-fn pages(test: &str, line: &str) {
+/// Starts a pager with `line`, jumps to the end of its 500 lines, and quits.
+fn check_pager(test: &str, line: &str) {
     if tools::find(test, "less").is_none() {
         return;
     }
-    let mut desk = Desk::new();
+    let mut terminal = Terminal::new();
     let lines: Vec<String> = (1..=500).map(|number| format!("line {number}.")).collect();
-    desk.nest.script("text", &lines.join("\n"));
-    desk.bash.type_line(line);
-    desk.bash.pty.read_until("line 10.");
-    desk.bash.pty.write("G");
-    desk.bash.pty.read_until("line 500.");
-    desk.bash.pty.write("q");
-    desk.prompt();
-    assert_eq!(desk.status(), "0");
+    terminal.nest.script("text", &lines.join("\n"));
+    terminal.bash.type_line(line);
+    terminal.bash.pty.read_until("line 10.");
+    terminal.bash.pty.write("G");
+    terminal.bash.pty.read_until("line 500.");
+    terminal.bash.pty.write("q");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "0");
 }
 
 #[test]
 fn a_pager_starts_takes_keys_and_ends() {
-    pages("a_pager_starts_takes_keys_and_ends", "TERM=xterm redlock-run --key job less text");
+    check_pager("a_pager_starts_takes_keys_and_ends", "TERM=xterm redlock-run --key job less text");
 }
 
 /// As `git log` and `man` are used: the pager reads keys from the terminal, its text from a pipe.
 #[test]
 fn a_pager_at_the_end_of_a_pipe_takes_keys() {
-    pages("a_pager_at_the_end_of_a_pipe_takes_keys", "cat text | TERM=xterm redlock-run --key job less");
+    check_pager(
+        "a_pager_at_the_end_of_a_pipe_takes_keys",
+        "cat text | TERM=xterm redlock-run --key job less",
+    );
 }
 
 #[test]
@@ -128,19 +122,19 @@ fn an_editor_starts_takes_keys_is_suspended_and_ends() {
     if tools::find("an_editor_starts_takes_keys_is_suspended_and_ends", "vi").is_none() {
         return;
     }
-    let mut desk = Desk::new();
-    desk.bash.type_line("TERM=xterm redlock-run --key job vi -u NONE text");
+    let mut terminal = Terminal::new();
+    terminal.bash.type_line("TERM=xterm redlock-run --key job vi -u NONE text");
     // Its status line names the file.
-    desk.bash.pty.read_until("text");
-    desk.bash.pty.write("ifirst\x1b");
-    desk.bash.pty.read_until("first");
-    desk.bash.pty.write("\x1a");
-    let shown = desk.prompt();
+    terminal.bash.pty.read_until("text");
+    terminal.bash.pty.write("ifirst\x1b");
+    terminal.bash.pty.read_until("first");
+    terminal.bash.pty.write("\x1a");
+    let shown = terminal.prompt();
     assert!(shown.contains("Stopped"), "{shown}");
-    desk.bash.type_line("fg");
-    desk.bash.wait_for_foreground("redlock-run");
-    desk.bash.pty.write("osecond\x1b:wq\r");
-    desk.prompt();
-    assert_eq!(desk.status(), "0");
-    assert_eq!(desk.nest.read("text"), "first\nsecond");
+    terminal.bash.type_line("fg");
+    terminal.bash.wait_for_foreground("redlock-run");
+    terminal.bash.pty.write("osecond\x1b:wq\r");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "0");
+    assert_eq!(terminal.nest.read("text"), "first\nsecond");
 }
