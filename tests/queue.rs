@@ -1,4 +1,4 @@
-//! `examples/queue`, as its workers' hosts see it: some of them are killed.
+//! `examples/queue`, with workers that are killed at random.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::support::rng::Rng;
 use crate::support::wait::wait_until;
 use crate::support::{Nest, Run, Running, Server, tools, trials};
 
-/// Works for one of the customers. Whoever comes while another one does leaves a line in `overlaps`.
+/// Processes one task. Appends it to `overlaps` if another task of the same customer is running.
 const WORK: &str = r#"#!/bin/sh
 exec 9>"${1%% *}"
 flock -n 9 || echo "$1" >>overlaps
@@ -21,7 +21,7 @@ echo "$1"
 "#;
 
 #[test]
-fn no_task_is_lost_and_no_customer_is_served_twice_at_once_although_workers_are_killed() {
+fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
     if tools::find("the queue", "redis-cli").is_none() {
         return;
     }
@@ -42,10 +42,10 @@ fn no_task_is_lost_and_no_customer_is_served_twice_at_once_although_workers_are_
     };
     let mut workers: Vec<Running> = (0..4).map(|_| worker()).collect();
     let (mut random, mut killed) = (Rng::new(1, 0), 0);
-    let left = || server.redis.query::<u64>(&["LLEN", "tasks"]);
-    while left() > 0 {
+    let queued = || server.redis.query::<u64>(&["LLEN", "tasks"]);
+    while queued() > 0 {
         std::thread::sleep(Duration::from_millis(500));
-        // Its shell, or what it has started.
+        // Kill either a redlock-run process or a whole worker: replacing a worker kills it.
         let runs = nest.named("redlock-run");
         if let Some(run) = runs.first().filter(|_| random.chance(50)) {
             run.signal(SIGKILL);
@@ -55,22 +55,22 @@ fn no_task_is_lost_and_no_customer_is_served_twice_at_once_although_workers_are_
         killed += 1;
     }
     drop(workers);
-    wait_until("all is quiet", Duration::from_secs(20), || {
-        // What a worker had just started when it was killed waits for another task.
-        let left = nest.processes();
-        for process in &left {
+    wait_until("all processes have exited", Duration::from_secs(20), || {
+        // A process that a worker started just before it was killed can survive and wait for another task.
+        let survivors = nest.processes();
+        for process in &survivors {
             process.signal(SIGKILL);
         }
-        left.is_empty()
+        survivors.is_empty()
     });
     let results: Vec<String> = server.redis.query(&["LRANGE", "results", "0", "-1"]);
-    let mut times: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for result in &results {
-        *times.entry(result).or_default() += 1;
+        *counts.entry(result).or_default() += 1;
     }
-    assert!(tasks.iter().all(|task| times.get(task.as_str()) == Some(&1)), "{times:?}");
+    assert!(tasks.iter().all(|task| counts.get(task.as_str()) == Some(&1)), "{counts:?}");
     assert!(!nest.has("overlaps"), "{}", nest.read("overlaps"));
-    let again = nest.read("started").lines().count() - tasks.len();
-    println!("{} tasks, {killed} workers killed, {again} tasks begun again", tasks.len());
-    assert!(again <= killed, "{again} of {killed}");
+    let restarted = nest.read("started").lines().count() - tasks.len();
+    println!("{} tasks, {killed} workers killed, {restarted} tasks restarted", tasks.len());
+    assert!(restarted <= killed, "{restarted} tasks restarted after {killed} kills");
 }

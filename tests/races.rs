@@ -1,7 +1,7 @@
-//! Signals that come at the worst moment: while the job is being started, while it exits, while the
-//! lock is given back; from the job itself; and the many that nobody thinks of.
+//! Signals at awkward moments: while the job starts, while it exits, and during the release. Also signals that the job
+//! sends, and rarely used signals.
 //!
-//! Signals while the lock is waited for, and at random moments of an acquisition: `interrupts`.
+//! See `interrupts` for signals that arrive while a run waits for the lock or acquires it.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,15 +16,14 @@ use crate::support::wait::{SOON, stays};
 use crate::support::{Nest, Process, Run, Running, Server, proc, stalls, wait_until};
 
 /// The bits of a mask in `/proc/PID/status`: signal N is bit N − 1.
-fn mask(process: &Process, name: &str) -> u64 {
+fn signal_mask(process: &Process, name: &str) -> u64 {
     let text = proc::status_field(process.pid, name).unwrap_or_default();
     u64::from_str_radix(&text, 16).unwrap_or(0)
 }
 
-// While the job is started.
+// While the job starts.
 
-/// The job is not yet what it will be when the guard has a child: signals that come now are the
-/// job's, before it has executed anything and after.
+/// Once the guard has forked the job, signals must reach the job, both before and after its exec.
 #[test]
 fn no_signal_is_lost_while_the_job_is_started() {
     let server = Server::start();
@@ -35,29 +34,30 @@ fn no_signal_is_lost_while_the_job_is_started() {
         let wrapper = run.wrapper();
         let guard = guard_of(&wrapper);
         wait_until("the job is forked", SOON, || !proc::children(guard.pid).is_empty());
-        // And in the milliseconds after it, in steps: there is no condition between fork and exec.
-        thread::sleep(Duration::from_micros(100) * u32::try_from(number / signals.len()).expect("small"));
+        // Vary the delay in steps of 100 µs: there is no condition to wait for between fork and exec.
+        thread::sleep(
+            Duration::from_micros(100) * u32::try_from(number / signals.len()).expect("a small number"),
+        );
         run.signal(signal);
         run.finish().expect_signal(signal);
         assert!(!server.redis.exists(KEY));
     }
 }
 
-/// Blocked by the caller, so blocked in the job: it waits there until the job wants it.
 #[test]
-fn a_signal_that_the_job_was_started_with_blocked_waits_for_it() {
+fn a_signal_blocked_by_the_caller_stays_pending_in_the_job() {
     let server = Server::start();
     let nest = Nest::new();
     let args = ["--block-signal=TERM", "redlock-run", "--key", KEY, "sleep", "600"];
     let run = Run::of("env", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
     let job = nest.one("sleep");
     run.signal(SIGTERM);
-    wait_until("it waits in the job", SOON, || mask(&job, "ShdPnd") == 1 << 14);
+    wait_until("TERM is pending in the job", SOON, || signal_mask(&job, "ShdPnd") == 1 << 14);
     sleeps(&job);
 }
 
 #[test]
-fn a_signal_that_was_ignored_at_the_start_is_nobodys() {
+fn a_signal_ignored_by_the_caller_stays_ignored() {
     let server = Server::start();
     let nest = Nest::new();
     let line = "trap '' USR1 INT; exec redlock-run --key job sleep 600";
@@ -65,7 +65,7 @@ fn a_signal_that_was_ignored_at_the_start_is_nobodys() {
     let job = nest.one("sleep");
     run.signal(SIGUSR1);
     run.signal(SIGINT);
-    // TERM comes after them: had they ended anything, the death would be theirs.
+    // TERM is sent last, so the run dies of it only if USR1 and INT had no effect.
     run.signal(SIGTERM);
     run.finish().expect_signal(SIGTERM);
     assert!(job.is_dead());
@@ -73,10 +73,9 @@ fn a_signal_that_was_ignored_at_the_start_is_nobodys() {
 
 // While the job exits.
 
-/// A leader that exits in a storm of TERM which it ignores: whatever of the storm meets the wrapper
-/// before, while or after the job ends, the status is the job's.
+/// The job ignores the signals. The wrapper receives them before, during and after the job's exit.
 #[test]
-fn a_storm_of_signals_around_the_jobs_exit_changes_no_status() {
+fn a_signal_storm_while_the_job_exits_does_not_change_the_status() {
     let server = Server::start();
     for number in 0..30_u8 {
         let gate = Gate::new(&server);
@@ -93,14 +92,13 @@ fn a_storm_of_signals_around_the_jobs_exit_changes_no_status() {
         let outcome = run.finish();
         outcome.check(outcome.code() == Some(7), "the job's status");
         std::fs::remove_file(server.dir().join("gate")).expect("the gate");
-        // Two of the storm may have cut a release short; then the lock runs out.
+        // Two signals can abort the release, which leaves the lock in place until it expires.
         server.redis.tell(&["DEL", KEY]);
     }
 }
 
-/// The same for a job that dies of a signal.
 #[test]
-fn a_storm_of_signals_around_the_jobs_death_changes_no_status() {
+fn a_signal_storm_while_the_job_dies_of_a_signal_does_not_change_the_status() {
     let server = Server::start();
     for _ in 0..20 {
         let gate = Gate::new(&server);
@@ -118,37 +116,37 @@ fn a_storm_of_signals_around_the_jobs_death_changes_no_status() {
     }
 }
 
-// While the lock is given back.
+// During the release.
 
-/// A job that has ended with 3 under a Redis that was stopped before: its release hangs for 2 s.
-fn releasing(server: &Server, asked: Option<Signal>) -> (Running, Instant) {
+/// Pauses Redis, then makes the job exit with 3, so the release hangs for 2 s. Returns the run and when its job exited.
+fn start_hanging_release(server: &Server, stop_signal: Option<Signal>) -> (Running, Instant) {
     let gate = Gate::new(server);
     let script = format!("trap 'exit 3' TERM; echo $$; {}; exit 3", gate.wait());
     let mut run = sh(server, &["--ttl", "60s"], &script).spawn();
     let job = run.job();
     server.pause();
-    match asked {
+    match stop_signal {
         Some(signal) => run.signal(signal),
         None => gate.open(),
     }
-    wait_until("the job is over", SOON, || job.stat().is_none());
+    wait_until("the job has exited", SOON, || job.stat().is_none());
     (run, Instant::now())
 }
 
-/// Waits until the wrapper has taken a signal that was sent to it.
-fn until_taken(run: &Running) {
+/// Waits until the wrapper has no pending signal.
+fn wait_for_delivery(run: &Running) {
     let wrapper = run.wrapper();
-    wait_until("the signal is taken", SOON, || wrapper.is_dead() || mask(&wrapper, "ShdPnd") == 0);
+    wait_until("the signal is delivered", SOON, || wrapper.is_dead() || signal_mask(&wrapper, "ShdPnd") == 0);
 }
 
-/// A release has 2 s: half of that tells "at once" from "in the end".
+/// Half of the release timeout of 2 s: distinguishes an aborted release from one that timed out.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 #[test]
-fn one_signal_does_not_end_a_hanging_release() {
+fn one_signal_does_not_abort_a_hanging_release() {
     for signal in [SIGTERM, SIGINT] {
         let server = Server::start();
-        let (mut run, since) = releasing(&server, None);
+        let (mut run, since) = start_hanging_release(&server, None);
         run.signal(signal);
         let outcome = run.finish();
         assert!(since.elapsed() >= AT_ONCE, "gave up after {:?}", since.elapsed());
@@ -157,47 +155,46 @@ fn one_signal_does_not_end_a_hanging_release() {
 }
 
 #[test]
-fn a_second_signal_ends_a_hanging_release_at_once() {
+fn a_second_signal_aborts_a_hanging_release() {
     for signals in [[SIGTERM, SIGTERM], [SIGINT, SIGINT], [SIGINT, SIGTERM]] {
         let server = Server::start();
-        let (mut run, since) = releasing(&server, None);
+        let (mut run, since) = start_hanging_release(&server, None);
         for signal in signals {
             run.signal(signal);
-            until_taken(&run);
+            wait_for_delivery(&run);
         }
         let outcome = run.finish();
-        stalls::assert_within("the end", since, AT_ONCE);
+        stalls::assert_within("time to exit", since, AT_ONCE);
         outcome.stdout(run.stdout_so_far()).stderr_contains("gave up releasing").expect_status(3);
     }
 }
 
-/// ^C ends the job, and ^C again the release: the second of two.
+/// The first ^C ends the job, and the second aborts the release.
 #[test]
-fn the_signal_after_the_one_that_ended_the_job_ends_a_hanging_release_at_once() {
+fn one_signal_aborts_a_hanging_release_if_an_earlier_one_ended_the_job() {
     let server = Server::start();
-    let (mut run, since) = releasing(&server, Some(SIGTERM));
+    let (mut run, since) = start_hanging_release(&server, Some(SIGTERM));
     run.signal(SIGTERM);
     let outcome = run.finish();
-    stalls::assert_within("the end", since, AT_ONCE);
+    stalls::assert_within("time to exit", since, AT_ONCE);
     outcome.stdout(run.stdout_so_far()).stderr_contains("gave up releasing").expect_status(3);
 }
 
 #[test]
-fn signals_that_ask_for_nothing_do_not_end_a_hanging_release() {
+fn non_terminating_signals_do_not_abort_a_hanging_release() {
     let server = Server::start();
-    let (mut run, since) = releasing(&server, None);
+    let (mut run, since) = start_hanging_release(&server, None);
     for signal in [Signal::SIGWINCH, SIGCONT, Signal::SIGCHLD, Signal::SIGURG] {
         run.signal(signal);
-        until_taken(&run);
+        wait_for_delivery(&run);
     }
     let outcome = run.finish();
     assert!(since.elapsed() >= AT_ONCE, "gave up after {:?}", since.elapsed());
     outcome.stdout(run.stdout_so_far()).stderr_contains("could not release").expect_status(3);
 }
 
-/// Two at once while the job still runs say nothing about a release that does not hang.
 #[test]
-fn two_signals_to_the_job_do_not_cost_the_release() {
+fn two_signals_while_the_job_runs_do_not_abort_the_release() {
     let server = Server::start();
     let script =
         "trap 'n=$((n+1)); echo got $n' TERM; echo $$; until [ \"$n\" = 2 ]; do sleep 0.02; done; exit 3";
@@ -211,27 +208,27 @@ fn two_signals_to_the_job_do_not_cost_the_release() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// As editors do, which put the terminal in order first.
+/// Editors do this: they catch TSTP, restore the terminal and then stop themselves.
 #[test]
-fn a_job_that_stops_itself_by_its_own_means_when_asked_stops_the_run() {
+fn a_job_that_stops_itself_in_its_tstp_handler_stops_the_wrapper() {
     let server = Server::start();
     let nest = Nest::new();
-    // A sleep would be stopped too, and the shell wait for it.
+    // A busy loop, because TSTP would stop a `sleep` too, and the shell would wait for it.
     let script = "trap 'kill -STOP $$' TSTP; echo $$; while :; do :; done";
     let mut run = sh(&server, &[], script).in_dir(nest.dir()).resumable().spawn();
     let (job, wrapper) = (run.job(), run.wrapper());
     run.signal(SIGTSTP);
     wait_until("both are stopped", SOON, || job.state() == 'T' && wrapper.state() == 'T');
     run.signal(SIGCONT);
-    wait_until("both go on", SOON, || job.state() != 'T' && wrapper.state() != 'T');
+    wait_until("both have resumed", SOON, || job.state() != 'T' && wrapper.state() != 'T');
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
 }
 
-/// The TSTP was passed on and came to nothing. A STOP that somebody sends to the job alone is another matter:
-/// the lock of a run that stops with it would be lost.
+/// The wrapper must not mistake a later STOP, sent to the job alone, for the effect of the TSTP it forwarded. If the
+/// wrapper stopped too, it would lose the lock.
 #[test]
-fn a_stop_signal_that_the_job_ignores_is_forgotten() {
+fn a_tstp_that_the_job_ignores_does_not_stop_the_wrapper_later() {
     let server = Server::start();
     let nest = Nest::new();
     let script = "trap '' TSTP; trap 'echo got usr1' USR1; echo $$; while :; do sleep 0.02; done";
@@ -242,15 +239,15 @@ fn a_stop_signal_that_the_job_ignores_is_forgotten() {
     run.wait_for_stdout("got usr1");
     job.signal(SIGSTOP);
     wait_until("the job is stopped", SOON, || job.state() == 'T');
-    stays("the run is not", Duration::from_millis(300), || wrapper.state() != 'T');
+    stays("the wrapper is not stopped", Duration::from_millis(300), || wrapper.state() != 'T');
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
 }
 
-// From the job itself.
+// Signals that the job sends.
 
 #[test]
-fn a_job_that_signals_its_parent_meets_nobody() {
+fn the_guard_ignores_signals_from_the_job() {
     let server = Server::start();
     for signal in ["TERM", "INT", "HUP", "USR1", "QUIT", "ALRM"] {
         let script = format!("kill -{signal} $PPID; kill -0 $PPID && exit 6");
@@ -258,20 +255,19 @@ fn a_job_that_signals_its_parent_meets_nobody() {
     }
 }
 
-/// The wrapper's pid is the parent's parent. What the job sends there is not sent back to it.
+/// The wrapper is the job's grandparent.
 #[test]
 fn a_signal_that_the_job_sends_to_the_wrapper_does_not_come_back() {
     let server = Server::start();
-    // The job must still be there when something comes back, and nobody announces that nothing
-    // does: so it waits for half a second.
+    // The job sleeps for half a second, so that it would still receive a forwarded signal.
     let script = "trap 'echo back' TERM USR1; read -r _ _ _ wrapper _ </proc/$PPID/stat; \
                   kill -TERM $wrapper; kill -USR1 $wrapper; echo sent; sleep 0.5; exit 5";
     sh(&server, &[], script).finish().stdout("sent\n").expect_status(5);
 }
 
-/// Its group is its own where there is no terminal.
+/// Without a terminal, the job has its own process group.
 #[test]
-fn a_job_that_signals_its_group_meets_only_itself() {
+fn a_job_that_signals_its_group_does_not_affect_the_caller() {
     let server = Server::start();
     let nest = Nest::new();
     let line = format!("{WITNESS} & redlock-run --key job sh -c 'kill -TERM 0; sleep 600'; echo $?; wait");
@@ -282,7 +278,7 @@ fn a_job_that_signals_its_group_meets_only_itself() {
 }
 
 #[test]
-fn a_job_that_stops_its_parent_goes_on_under_its_lock() {
+fn a_job_that_stops_the_guard_keeps_running_with_its_lock() {
     let server = Server::start();
     let script = "kill -STOP $PPID; sleep 4; exit 5";
     sh(&server, &["--ttl", "3s"], script).finish().expect_status(5);
@@ -296,16 +292,16 @@ fn a_job_that_kills_its_parent_is_ended_and_its_lock_released() {
                   until [ -s there ]; do sleep 0.02; done; kill -KILL $PPID; sleep 600";
     let run = sh(&server, &["--ttl", "60s"], script).in_dir(nest.dir());
     let outcome = run.finish();
-    outcome.check(outcome.code() != Some(0), "no success");
-    outcome.check(outcome.stderr_text().contains("guard"), "a line that says why");
+    outcome.check(outcome.code() != Some(0), "a failure");
+    outcome.check(outcome.stderr_text().contains("guard"), "a message that mentions the guard");
     assert!(nest.jobs().is_empty(), "{:?}", nest.jobs());
     assert!(!server.redis.exists(KEY));
 }
 
-// All the others.
+// Other signals.
 
 #[test]
-fn every_real_time_signal_reaches_the_job_and_its_death_of_it_is_ours() {
+fn every_real_time_signal_kills_the_job_and_then_the_wrapper() {
     let server = Server::start();
     for signal in libc::SIGRTMIN()..=libc::SIGRTMAX() {
         let mut run = sh(&server, &[], SLEEPS).spawn();
@@ -317,7 +313,7 @@ fn every_real_time_signal_reaches_the_job_and_its_death_of_it_is_ours() {
     }
 }
 
-/// Real-time signals queue: each one sent is one received.
+/// Real-time signals are queued, so the job must receive exactly as many as were sent.
 #[test]
 fn real_time_signals_are_neither_merged_nor_doubled() {
     let Some(python) = tools::python("real_time_signals_are_neither_merged_nor_doubled") else { return };
@@ -333,7 +329,7 @@ fn real_time_signals_are_neither_merged_nor_doubled() {
 }
 
 #[test]
-fn a_signal_for_every_purpose_reaches_a_job_that_dies_of_it() {
+fn rarely_used_fatal_signals_are_forwarded_to_the_job() {
     let server = Server::start();
     let signals = [
         Signal::SIGALRM,
@@ -358,7 +354,7 @@ fn a_signal_for_every_purpose_reaches_a_job_that_dies_of_it() {
     }
 }
 
-/// As `kill -TERM -PGID` does, and an administrator who stops "the whole group".
+/// As sent by `kill -TERM -PGID`.
 #[test]
 fn a_signal_to_the_callers_group_reaches_the_job_once() {
     let server = Server::start();
@@ -369,20 +365,20 @@ fn a_signal_to_the_callers_group_reaches_the_job_once() {
     let mut run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
     run.wait_for_stdout("ready\n");
     let wrapper = nest.one("redlock-run");
-    let group = wrapper.stat().expect("it runs").pgrp;
+    let group = wrapper.stat().expect("a running wrapper").pgrp;
     assert_eq!(group, wrapper.pid);
     // SAFETY: kill(2) touches no memory; the group is the run's own.
     unsafe { libc::kill(-group, libc::SIGTERM) };
     run.wait_for_stdout("term\n");
-    // What the wrapper passes on, it passes on in order.
+    // The wrapper forwards signals in order, so a duplicate TERM would arrive before this one.
     wrapper.signal(SIGUSR2);
     run.wait_for_stdout("end\n");
     assert_eq!(run.stdout_so_far(), "ready\nterm\nend\n");
 }
 
-/// Without a terminal nobody presses ^Z, but somebody may send what it sends, and resume it.
+/// Without a terminal there is no ^Z, but kill(1) can still send TSTP and CONT.
 #[test]
-fn a_stop_signal_stops_job_and_run_and_cont_lets_both_go_on() {
+fn tstp_stops_job_and_wrapper_and_cont_resumes_both() {
     let server = Server::start();
     let nest = Nest::new();
     let mut run = sh(&server, &[], SLEEPS).in_dir(nest.dir()).resumable().spawn();
@@ -391,16 +387,16 @@ fn a_stop_signal_stops_job_and_run_and_cont_lets_both_go_on() {
         run.signal(SIGTSTP);
         wait_until("both are stopped", SOON, || job.state() == 'T' && wrapper.state() == 'T');
         run.signal(SIGCONT);
-        wait_until("both go on", SOON, || job.state() == 'S' && wrapper.state() == 'S');
+        wait_until("both have resumed", SOON, || job.state() == 'S' && wrapper.state() == 'S');
     }
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
 }
 
-/// cron, a daemon, `setsid`: the kernel discards what a terminal would stop a direct run with, whoever sends
-/// it, since it would stand still for ever.
+/// Under cron, a daemon or `setsid`, no shell could resume a stopped command. So the kernel discards TSTP, TTIN and
+/// TTOU from any sender, and a wrapped command must behave the same.
 #[test]
-fn a_stop_signal_stops_nothing_where_nobody_could_resume_it() {
+fn terminal_stop_signals_have_no_effect_in_an_orphaned_process_group() {
     let script = "for signal in TSTP TTIN TTOU; do kill -$signal $$; done
                   trap 'kill $! 2>/dev/null; echo goes on; exit 7' USR1; sleep 600 & echo ready; wait";
     let server = Server::start();
@@ -418,7 +414,7 @@ fn a_stop_signal_stops_nothing_where_nobody_could_resume_it() {
         run.signal(SIGUSR1);
         run.finish().stdout("ready\ngoes on\n").expect_status(7);
     }
-    // Below a script that leads the session.
+    // The same when the session leader is a script that calls redlock-run.
     let mut run = run("redlock-run --key job sh ./job; exit $?");
     let wrapper = nest.one("redlock-run");
     wrapper.signal(SIGTSTP);

@@ -1,4 +1,4 @@
-//! Giving the lock back: at once, only when the job is over, and never somebody else's.
+//! Releasing the lock: as soon as the job has ended, never earlier, and without touching other locks.
 
 use std::time::{Duration, Instant};
 
@@ -18,17 +18,17 @@ fn the_key_is_gone_when_the_run_has_ended() {
 }
 
 #[test]
-fn a_release_leaves_one_baton_for_one_second() {
+fn the_wake_up_of_a_release_expires_within_one_second() {
     let server = Server::start();
     Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
-    let left = server.redis.pttl("job:wake");
-    // Gone already on a machine that stood still for a second.
-    assert!((-2..=1000).contains(&left) && left != -1, "{left}");
-    wait_until("the baton is gone", SOON, || !server.redis.exists("job:wake"));
+    let ttl_ms = server.redis.pttl("job:wake");
+    // -2 means that it has already expired, which happens if the machine stalls for a second.
+    assert!((-2..=1000).contains(&ttl_ms) && ttl_ms != -1, "{ttl_ms}");
+    wait_until("the wake-up has expired", SOON, || !server.redis.exists("job:wake"));
 }
 
 #[test]
-fn batons_do_not_pile_up() {
+fn wake_ups_do_not_accumulate() {
     let server = Server::start();
     for _ in 0..5 {
         Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
@@ -37,7 +37,7 @@ fn batons_do_not_pile_up() {
 }
 
 #[test]
-fn something_else_at_the_wake_key_is_left_alone() {
+fn foreign_data_at_the_wake_key_is_left_alone() {
     let server = Server::start();
     server.redis.tell(&["SET", "job:wake", "precious"]);
     Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
@@ -46,7 +46,7 @@ fn something_else_at_the_wake_key_is_left_alone() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// craftcms/cms#11658: the job was done, and the release hung.
+/// Guards against a release that hangs after the job has finished (craftcms/cms#11658).
 #[test]
 fn a_release_that_finds_redis_stopped_gives_up_soon_and_keeps_the_jobs_status() {
     let server = Server::start();
@@ -62,10 +62,10 @@ fn a_release_that_finds_redis_stopped_gives_up_soon_and_keeps_the_jobs_status() 
         .stderr_contains("could not release lock 'job'")
         .stderr_contains("expires in ")
         .expect_status(3);
-    // 2 s are the release's own limit; the rest is noise.
-    stalls::assert_within("the end", opened, Duration::from_secs(6));
+    // The release times out after 2 s; the rest is a margin for a busy machine.
+    stalls::assert_within("time to exit", opened, Duration::from_secs(6));
     server.resume();
-    // What was sent lies in the server's socket and is still carried out.
+    // The request is still in the server's socket buffer, so the server executes it now.
     wait_until("the lock is gone", SOON, || !server.redis.exists(KEY));
 }
 
@@ -81,21 +81,21 @@ fn a_success_stays_a_success_when_the_release_fails() {
     run.finish().stdout(run.stdout_so_far()).stderr_contains("could not release lock 'job'").expect_status(0);
 }
 
-/// MagnaCapax/PMSS#905 and many more: waiting for the end of a pipe that a daemon holds.
+/// Guards against waiting for EOF on a pipe that a daemon keeps open (MagnaCapax/PMSS#905).
 #[test]
 fn a_job_that_leaves_a_daemon_returns_at_once_and_the_daemon_lives() {
     let server = Server::start();
     let mut run = sh(&server, &[], "sleep 600 & echo $!; exit 0").spawn();
     let outcome = run.finish().within(Duration::from_secs(5));
-    let daemon: i32 = outcome.stdout_text().trim().parse().expect("its pid");
+    let daemon: i32 = outcome.stdout_text().trim().parse().expect("the daemon's pid");
     outcome.stdout(format!("{daemon}\n")).expect_status(0);
     assert!(!server.redis.exists(KEY));
-    // Its shell may not have started it quite yet.
-    wait_until("the daemon lives", SOON, || run.processes().iter().any(|process| process.pid == daemon));
+    // The daemon may still be starting.
+    wait_until("the daemon is running", SOON, || run.processes().iter().any(|process| process.pid == daemon));
 }
 
 #[test]
-fn a_pipe_around_the_run_ends_with_the_job() {
+fn command_substitution_returns_when_the_job_exits() {
     let server = Server::start();
     let line = "x=$(redlock-run --key job -- sh -c 'echo hi; sleep 600 >/dev/null 2>&1 &'); echo \"[$x]\"";
     Run::of("sh", ["-c", line])
@@ -106,7 +106,7 @@ fn a_pipe_around_the_run_ends_with_the_job() {
         .expect_status(0);
 }
 
-/// tiian/flom#15: the lock was free at once, the job still cleaning up.
+/// Guards against releasing the lock on TERM, while the job is still cleaning up (tiian/flom#15).
 #[test]
 fn a_job_that_cleans_up_for_longer_than_its_ttl_keeps_its_lock() {
     let server = Server::start();
@@ -114,55 +114,54 @@ fn a_job_that_cleans_up_for_longer_than_its_ttl_keeps_its_lock() {
     let mut run = sh(&server, &["--ttl", "3s"], script).spawn();
     let job = run.job();
     run.signal(Signal::SIGTERM);
-    released_after(&server, &[job]);
+    assert_held_until_dead(&server, &[job]);
     run.finish().stdout(run.stdout_so_far()).expect_status(3);
     assert!(!server.redis.exists(KEY));
 }
 
-/// hashicorp/consul#2022: the shell died, what it had started went on outside the lock.
+/// The shell dies of TERM. Its children must not keep running without the lock (hashicorp/consul#2022).
 #[test]
 fn a_job_that_was_stopped_keeps_its_lock_until_its_last_process_is_gone() {
     let server = Server::start();
     let script = "(trap 'sleep 4; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & wait";
     let mut run = sh(&server, &["--ttl", "3s"], script).spawn();
     run.wait_for_stdout("ready\n");
-    let job = job_processes(&run.processes(), run.pid());
+    let job = job_shells(&run.processes(), run.pid());
     run.signal(Signal::SIGTERM);
-    released_after(&server, &job);
+    assert_held_until_dead(&server, &job);
     run.finish().any_output().expect_signal(Signal::SIGTERM);
     assert!(!server.redis.exists(KEY));
 }
 
-/// The same when the shell does not die of the signal but ends by itself.
 #[test]
-fn a_job_that_was_asked_and_ends_by_itself_keeps_its_lock_as_long() {
+fn a_job_that_exits_on_term_keeps_its_lock_until_its_last_process_is_gone() {
     let server = Server::start();
     let script = "exec 2>/dev/null; trap 'exit 4' TERM; \
                   (trap 'sleep 4; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & \
                   while :; do sleep 0.02; done";
     let mut run = sh(&server, &["--ttl", "3s"], script).spawn();
     run.wait_for_stdout("ready\n");
-    let job = job_processes(&run.processes(), run.pid());
+    let job = job_shells(&run.processes(), run.pid());
     run.signal(Signal::SIGTERM);
-    released_after(&server, &job);
+    assert_held_until_dead(&server, &job);
     run.finish().any_output().expect_status(4);
     assert!(!server.redis.exists(KEY));
 }
 
-/// Waits until all of the job is dead, and asserts that the lock stands as long.
+/// Waits until all of the job's processes are dead, and asserts that the lock is held until then.
 #[track_caller]
-fn released_after(server: &Server, job: &[Process]) {
-    wait_until("all of the job is over", SOON, || {
+fn assert_held_until_dead(server: &Server, job: &[Process]) {
+    wait_until("all of the job's processes are dead", SOON, || {
         let held = server.redis.exists(KEY);
-        // Looked at after the key: what is alive now was alive then.
-        let over = job.iter().all(Process::is_dead);
-        assert!(held || over, "released under a living process of the job");
-        over
+        // Checked after the key: a process that is alive now was also alive when the key was read.
+        let all_dead = job.iter().all(Process::is_dead);
+        assert!(held || all_dead, "the lock was released while the job was still running");
+        all_dead
     });
 }
 
-/// The processes in the job's own group.
-fn job_processes(all: &[Process], wrapper: i32) -> Vec<Process> {
+/// The job's shell and its subshells.
+fn job_shells(all: &[Process], wrapper: i32) -> Vec<Process> {
     let name_is_sh = |pid| crate::support::proc::name(pid).as_deref() == Some("sh");
     let found: Vec<_> =
         all.iter().filter(|process| process.pid != wrapper && name_is_sh(process.pid)).cloned().collect();
@@ -171,7 +170,7 @@ fn job_processes(all: &[Process], wrapper: i32) -> Vec<Process> {
 }
 
 #[test]
-fn what_a_stopped_job_leaves_is_killed_after_kill_after() {
+fn kill_after_kills_the_leftover_processes_of_a_terminated_job() {
     let server = Server::start();
     let script = "(trap '' TERM; echo ready; while :; do sleep 0.02; done) & wait";
     let mut run = sh(&server, &["--kill-after", "500ms"], script).spawn();
@@ -192,9 +191,9 @@ fn a_killed_job_releases_the_lock() {
 }
 
 #[test]
-fn two_keys_do_not_meet() {
+fn different_keys_are_independent_locks() {
     let server = Server::start();
-    let _one = holding(&server, &[]);
+    let _holder = holding(&server, &[]);
     Run::on(&server, ["-n", "--key", "other", "true"]).finish().expect_status(0);
     assert!(server.redis.exists(KEY));
 }

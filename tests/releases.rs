@@ -1,4 +1,4 @@
-//! The released programs beside today's: `make compat` builds them. All other tests do without.
+//! Compatibility with released versions. `make compat` builds them; no other tests need them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -17,34 +17,34 @@ use crate::support::{Nest, Outcome, Run, Server, side_by_side, trials, wait_unti
 
 const PASSWORD: &str = "secret";
 
-/// A released program, and the front page that came with it.
+/// A released program and its README.
 struct Release {
     program: PathBuf,
     readme: String,
 }
 
-/// All of them; none, and a word about it, unless `make compat` has started this.
+/// All releases. Outside `make compat`, reports `test` as skipped and returns none.
 fn releases(test: &str) -> Vec<Release> {
-    let Some(home) = std::env::var_os("REDLOCK_RELEASES") else {
+    let Some(dir) = std::env::var_os("REDLOCK_RELEASES") else {
         println!("{test}: skipped, since only `make compat` builds the releases");
         return Vec::new();
     };
-    let homes = fs::read_dir(home).expect("a directory").map(|entry| entry.expect("a release").path());
-    let built = homes.filter(|home| home.join("redlock-run").exists());
-    let release = |home: PathBuf| Release {
-        program: home.join("redlock-run"),
-        readme: fs::read_to_string(home.join("source/README.md")).expect("its front page"),
+    let dirs = fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("a release").path());
+    let built = dirs.filter(|dir| dir.join("redlock-run").exists());
+    let release = |dir: PathBuf| Release {
+        program: dir.join("redlock-run"),
+        readme: fs::read_to_string(dir.join("source/README.md")).expect("the release's README"),
     };
     built.map(release).collect()
 }
 
-/// A directory in which `redlock-run` is this program, with all that the lines of the front pages call.
-struct Desk {
+/// A server and a directory with one version of `redlock-run`, and stubs for the commands that the READMEs call.
+struct Installation {
     nest: Nest,
     server: Server,
 }
 
-impl Desk {
+impl Installation {
     fn new(program: &Path) -> Self {
         let server = Server::start_on_port_with_password(&["--requirepass", PASSWORD], Some(PASSWORD));
         let nest = Nest::new();
@@ -68,8 +68,8 @@ impl Desk {
             .finish()
     }
 
-    /// How a line ends, and which commands it calls, where no lock has been taken before.
-    fn try_out(&self, line: &str) -> (Option<i32>, BTreeSet<String>) {
+    /// Runs a command line on an empty Redis. Returns its exit status and the stubs that it called.
+    fn run_fresh(&self, line: &str) -> (Option<i32>, BTreeSet<String>) {
         self.server.redis.tell(&["FLUSHALL"]);
         self.nest.script("called", "");
         let code = self.run(line).code();
@@ -77,30 +77,30 @@ impl Desk {
     }
 }
 
-/// Each line must do the same with both programs.
+/// Asserts that each command line has the same result with the release and with the current program.
 #[track_caller]
-fn same(old: &Release, lines: impl IntoIterator<Item = String>) {
-    let (before, now) = (Desk::new(&old.program), Desk::new(PROGRAM.as_ref()));
-    let (mut wrong, mut count) = (String::new(), 0);
+fn assert_same_behaviour(old: &Release, lines: impl IntoIterator<Item = String>) {
+    let (before, now) = (Installation::new(&old.program), Installation::new(PROGRAM.as_ref()));
+    let (mut differences, mut count) = (String::new(), 0);
     for line in lines {
-        let (expected, found) = (before.try_out(&line), now.try_out(&line));
+        let (expected, found) = (before.run_fresh(&line), now.run_fresh(&line));
         count += 1;
         if expected != found {
-            let _ = writeln!(wrong, "{line}\n  then {expected:?}\n  now  {found:?}");
+            let _ = writeln!(differences, "{line}\n  then {expected:?}\n  now  {found:?}");
         }
     }
     println!("{count} lines of {}", old.program.display());
-    assert!(wrong.is_empty() && count > 0, "\n{wrong}");
+    assert!(differences.is_empty() && count > 0, "\n{differences}");
 }
 
-/// What the front page and the help tell their readers to type, with a Redis and files of ours.
+/// Runs the examples from each release's README and `--help`, adapted to the test's Redis and files.
 #[test]
-fn the_lines_that_a_release_has_shown_do_what_they_did() {
-    for old in releases("the_lines_that_a_release_has_shown_do_what_they_did") {
-        let help = Desk::new(&old.program).run("redlock-run --help").stdout_text();
+fn the_documented_commands_of_each_release_still_work() {
+    for old in releases("the_documented_commands_of_each_release_still_work") {
+        let help = Installation::new(&old.program).run("redlock-run --help").stdout_text();
         let blocks = old.readme.split("```").skip(1).step_by(2).flat_map(str::lines);
         let examples = help.lines().filter(|line| line.starts_with("  redlock-run "));
-        let typed = blocks.chain(examples).filter(|line| line.contains("redlock-run ")).map(|line| {
+        let lines = blocks.chain(examples).filter(|line| line.contains("redlock-run ")).map(|line| {
             let line = line.split("   ").find(|part| part.contains("redlock-run ")).unwrap_or(line);
             let line = line.trim().trim_start_matches("$ ").trim_end_matches('&');
             let line = line
@@ -109,11 +109,11 @@ fn the_lines_that_a_release_has_shown_do_what_they_did() {
                 .replace("/etc/redlock.pw", "password");
             line.replace("redis.example.com:6379", "$(echo ${REDLOCK_RUN_URL#*//})")
         });
-        same(&old, typed);
+        assert_same_behaviour(&old, lines);
     }
 }
 
-/// The options that `--help` lists, each with a value of the kind that it names, if it takes one. Aliases too.
+/// The options and aliases that `--help` lists, each with a sample value if it takes one.
 fn options(help: &str) -> Vec<String> {
     let (mut found, mut value) = (Vec::new(), "");
     for line in help.lines().map(str::trim_start) {
@@ -143,18 +143,18 @@ fn options(help: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_option_of_a_release_is_taken_as_it_was() {
+fn every_option_of_each_release_still_works() {
     let verbs =
         ["--key job OPTION -- true", "status OPTION job", "check OPTION job", "release --force OPTION job"];
     let acquire = ["acquire --ttl 5s OPTION job", "completions OPTION bash", "man OPTION"];
-    for old in releases("every_option_of_a_release_is_taken_as_it_was") {
-        let desk = Desk::new(&old.program);
+    for old in releases("every_option_of_each_release_still_works") {
+        let installed = Installation::new(&old.program);
         let lines = verbs.iter().chain(&acquire).flat_map(|line| {
-            let (verb, _) = line.split_once(' ').expect("words");
-            let help = desk.run(&format!("redlock-run {verb} --help")).stdout_text();
-            let help = if verb == "--key" { desk.run("redlock-run --help").stdout_text() } else { help };
+            let (verb, _) = line.split_once(' ').expect("several words");
+            let help = installed.run(&format!("redlock-run {verb} --help")).stdout_text();
+            let help = if verb == "--key" { installed.run("redlock-run --help").stdout_text() } else { help };
             let is_verb = verb == "--key" || help.contains(&format!("Usage: redlock-run {verb}"));
-            // The first goes on for ever. And -h with a command runs nothing, which is no success any more.
+            // Exceptions: --watch never exits, and the current program rejects -h with a command.
             let differs = |option: &String| {
                 option.starts_with("--watch") || verb == "--key" && option.starts_with("-h")
             };
@@ -163,11 +163,11 @@ fn every_option_of_a_release_is_taken_as_it_was() {
                 .map(|option| format!("redlock-run {}", line.replace("OPTION", &option)))
                 .collect::<Vec<_>>()
         });
-        same(&old, lines.collect::<Vec<_>>());
+        assert_same_behaviour(&old, lines.collect::<Vec<_>>());
     }
 }
 
-/// The members of a JSON object, and of those in it, with their types.
+/// The path and type of each member of a JSON object, recursively.
 fn shape(json: &Value, path: &str) -> BTreeMap<String, String> {
     let kind = |value: &Value| format!("{:?}", std::mem::discriminant(value));
     let members = json.as_object().into_iter().flatten();
@@ -182,34 +182,36 @@ fn shape(json: &Value, path: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn old_and_new_programs_read_each_others_locks_and_tell_their_commands_as_much() {
-    let test = "old_and_new_programs_read_each_others_locks_and_tell_their_commands_as_much";
+fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
+    let test = "old_and_new_programs_read_each_others_locks_and_keep_the_job_variables";
     for old in releases(test) {
-        let desk = Desk::new(PROGRAM.as_ref());
-        // What `reader` says while `writer` holds the lock, after a run of `writer`; and what the command finds.
-        let seen = |writer: &Path, reader: &Path| {
-            desk.server.redis.tell(&["FLUSHALL"]);
+        let installed = Installation::new(PROGRAM.as_ref());
+        // Runs `writer` twice. Returns the shape of `reader`'s status during the second run, and the names of that
+        // job's variables.
+        let observe = |writer: &Path, reader: &Path| {
+            installed.server.redis.tell(&["FLUSHALL"]);
             let (writer, reader) = (writer.display(), reader.display());
-            let look = format!("sh -c 'REDLOCK_RUN_PASSWORD={PASSWORD} {reader} status --json job; env'");
-            let text =
-                desk.run(&format!("{writer} -k job true; {writer} -k job --note x -- {look}")).stdout_text();
+            let inspect = format!("sh -c 'REDLOCK_RUN_PASSWORD={PASSWORD} {reader} status --json job; env'");
+            let text = installed
+                .run(&format!("{writer} -k job true; {writer} -k job --note x -- {inspect}"))
+                .stdout_text();
             let (json, environment) = text.split_once('\n').expect("an object and the environment");
             let variables = environment.lines().filter_map(|line| line.split('=').next());
             let variables = variables.filter(|name| name.starts_with("REDLOCK_RUN_")).map(str::to_owned);
             (shape(&serde_json::from_str(json).expect("JSON"), ""), variables.collect::<BTreeSet<_>>())
         };
-        let (wanted, variables) = seen(&old.program, &old.program);
+        let (expected, variables) = observe(&old.program, &old.program);
         for (writer, reader) in [
             (PROGRAM, &*old.program),
             (PROGRAM, PROGRAM.as_ref()),
             (&*old.program.display().to_string(), PROGRAM.as_ref()),
         ] {
-            let (found, given) = seen(writer.as_ref(), reader);
+            let (found, given) = observe(writer.as_ref(), reader);
             let missing: Vec<_> =
-                wanted.iter().filter(|(name, kind)| found.get(*name) != Some(kind)).collect();
+                expected.iter().filter(|(name, kind)| found.get(*name) != Some(kind)).collect();
             assert!(
                 missing.is_empty(),
-                "{} reads of {writer}: {missing:?} is not in {found:?}",
+                "{} reading a lock of {writer}: {missing:?} is not in {found:?}",
                 reader.display()
             );
             assert!(given.is_superset(&variables), "{variables:?} {given:?}");
@@ -217,27 +219,35 @@ fn old_and_new_programs_read_each_others_locks_and_tell_their_commands_as_much()
     }
 }
 
-/// The first release had neither, and no `REDLOCK_RUN_HELD` that others could use.
+/// Skips the first release, which has neither `--once-per` nor a compatible `REDLOCK_RUN_HELD`.
 #[test]
-fn old_and_new_programs_do_a_tick_once_and_share_a_lock_with_runs_inside() {
-    for old in releases("old_and_new_programs_do_a_tick_once_and_share_a_lock_with_runs_inside") {
+fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
+    for old in releases("old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested") {
         let (old, new) = (old.program.display().to_string(), PROGRAM);
-        let desk = Desk::new(PROGRAM.as_ref());
-        if !desk.run(&format!("{old} --help")).stdout_text().contains("--once-per") {
+        let installed = Installation::new(PROGRAM.as_ref());
+        if !installed.run(&format!("{old} --help")).stdout_text().contains("--once-per") {
             continue;
         }
         for (first, second) in [(&*old, new), (new, &*old)] {
             let ticks =
                 format!("{first} --once-per 1d -k job backup && {second} --once-per 1d -k job backup");
-            assert_eq!(desk.try_out(&ticks), (Some(0), BTreeSet::from(["backup".to_owned()])), "{ticks}");
-            assert_eq!(desk.nest.read("called"), "backup", "once: {ticks}");
-            let inside = format!("{first} -n -k job {second} -n -k job load");
-            assert_eq!(desk.try_out(&inside), (Some(0), BTreeSet::from(["load".to_owned()])), "{inside}");
+            assert_eq!(
+                installed.run_fresh(&ticks),
+                (Some(0), BTreeSet::from(["backup".to_owned()])),
+                "{ticks}"
+            );
+            assert_eq!(installed.nest.read("called"), "backup", "must run once: {ticks}");
+            let nested = format!("{first} -n -k job {second} -n -k job load");
+            assert_eq!(
+                installed.run_fresh(&nested),
+                (Some(0), BTreeSet::from(["load".to_owned()])),
+                "{nested}"
+            );
         }
     }
 }
 
-/// Whoever comes while another one works leaves a line in `overlaps`.
+/// A job that logs its fencing token, and appends a line to `overlaps` if another job is running.
 const WORK: &str = "exec 9>>working; flock -n 9 || echo overlap >>overlaps
     echo $REDLOCK_RUN_FENCING_TOKEN >>tokens; sleep 0.01";
 
@@ -263,10 +273,10 @@ fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
             run.finish().expect_status(0);
         }
     });
-    assert!(!nest.has("overlaps"), "two at once");
+    assert!(!nest.has("overlaps"), "two jobs overlapped");
     let tokens: Vec<u64> =
         nest.read("tokens").lines().map(|token| token.parse().expect("a number")).collect();
-    assert!(tokens.is_sorted(), "fencing tokens that fall: {tokens:?}");
+    assert!(tokens.is_sorted(), "fencing tokens decreased: {tokens:?}");
 }
 
 #[test]
@@ -283,15 +293,15 @@ fn old_and_new_programs_wake_each_other() {
                 let mut holder = run(holder, &format!("echo $$; {}", gate.wait()));
                 holder.job();
                 let mut waiter = run(waiter, "true");
-                // All waits but the first last 750 ms at least, unless something wakes it.
+                // Without a wake-up, every BLPOP after the first blocks for at least 750 ms.
                 let waits = || server.redis.calls("blpop") > 1 && server.waiters() > 0;
-                wait_until("its second wait", SOON, waits);
+                wait_until("the waiter is in its second BLPOP", SOON, waits);
                 let released = Instant::now();
                 gate.open();
                 waiter.finish().expect_status(0);
                 released.elapsed() < Duration::from_millis(500)
             };
-            // A busy machine may be late.
+            // Up to five tries, since a busy machine can delay any one of them.
             assert!((0..5).any(|_| wakes()), "{} does not wake {}", holder.display(), waiter.display());
         }
     }

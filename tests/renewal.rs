@@ -1,4 +1,4 @@
-//! Keeping the lock: extended in time, whatever happens to the connection, unseen by the job.
+//! Renewing the lease: in time and without disturbing the job, even if the connection fails.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use crate::support::jobs::{Gate, KEY, holding, on_a_short_lease, sh};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Proxy, Running, Server, wait_until};
 
-/// A run whose job notices any TERM and otherwise ends, with 0, when the gate opens.
-fn watchful(server: &Server, options: &[&str], gate: &Gate, url: &str) -> Running {
+/// Starts a job that prints a line for each TERM, and exits with 0 when the gate opens.
+fn start_job(server: &Server, options: &[&str], gate: &Gate, url: &str) -> Running {
     let script = format!("trap 'echo noticed' TERM; echo $$; {}", gate.wait());
     let run = sh(server, options, &script).env("REDLOCK_RUN_URL", url);
     let mut run = run.spawn();
@@ -15,26 +15,24 @@ fn watchful(server: &Server, options: &[&str], gate: &Gate, url: &str) -> Runnin
     run
 }
 
-/// Lets the job end; it must not have noticed anything, and the lock must be gone.
-fn never_noticed(server: &Server, mut run: Running, gate: &Gate) {
+/// Lets the job exit. Asserts that it received no TERM and that the lock is released.
+fn finish_undisturbed(server: &Server, mut run: Running, gate: &Gate) {
     gate.open();
     let outcome = run.finish();
     let quiet = outcome.stdout_text().lines().count() == 1;
-    outcome.check(quiet, "a job that noticed nothing");
-    // At most one warning.
+    outcome.check(quiet, "no TERM for the job");
     let lines = outcome.stderr_text().lines().count();
-    outcome.check(lines <= 1, "one line at most");
+    outcome.check(lines <= 1, "at most one warning");
     outcome.any_output().expect_status(0);
     assert!(!server.redis.exists(KEY));
 }
 
-/// Waits until the lock has been extended `times` more.
-fn extended(server: &Server, times: u64) {
+fn wait_for_renewals(server: &Server, times: u64) {
     let before = server.redis.calls("pexpire");
-    wait_until("it is extended", SOON, || server.redis.calls("pexpire") >= before + times);
+    wait_until("the lease is renewed", SOON, || server.redis.calls("pexpire") >= before + times);
 }
 
-fn persistent() -> Server {
+fn persistent_server() -> Server {
     Server::start_with(&["--appendonly", "yes", "--appendfsync", "always"])
 }
 
@@ -43,55 +41,55 @@ fn the_lock_survives_a_job_five_times_as_long_as_its_ttl() {
     let server = Server::start();
     let mut run = sh(&server, &["--ttl", "2s"], "echo $$; exec sleep 10").spawn();
     run.job();
-    let mut least = i64::MAX;
+    let mut min_ttl_ms = i64::MAX;
     while run.status().is_none() {
-        let left = server.redis.pttl(KEY);
-        if left != -2 {
-            least = least.min(left);
+        let ttl_ms = server.redis.pttl(KEY);
+        if ttl_ms != -2 {
+            min_ttl_ms = min_ttl_ms.min(ttl_ms);
         }
-        // Ended by the run's own end; each look is one question to Redis.
-        stays("between two looks", Duration::from_millis(4), || true);
+        // Limits the polling rate: each sample is a request to Redis.
+        stays("pause between samples", Duration::from_millis(4), || true);
     }
-    assert!(!server.redis.exists(KEY), "gone right after the end");
-    // Extended every 476 ms, it has 1,524 ms and more where the machine does not stand still.
-    assert!(least >= 667, "only {least} ms were left, a third of 2 s is promised");
+    assert!(!server.redis.exists(KEY), "the lock must be released when the run exits");
+    // The lease is renewed every 476 ms, so at least 1,524 ms remain unless the machine stalls.
+    assert!(min_ttl_ms >= 667, "only {min_ttl_ms} ms were left, a third of 2 s is promised");
     run.finish().any_output().expect_status(0);
 }
 
 #[test]
-fn an_extension_never_shortens_the_lease() {
+fn a_renewal_never_shortens_the_lease() {
     let server = Server::start();
     let _run = holding(&server, &["--ttl", "3s"]);
     server.redis.tell(&["PEXPIRE", KEY, "60000"]);
     let before = server.redis.calls("eval");
-    wait_until("two more extensions were asked for", SOON, || server.redis.calls("eval") >= before + 2);
-    // 60 s, less the few it took to see two extensions.
+    wait_until("two more renewals were sent", SOON, || server.redis.calls("eval") >= before + 2);
+    // 60 s, minus the time that the two renewals took.
     assert!(server.redis.pttl(KEY) > 30_000);
 }
 
 #[test]
-fn a_killed_connection_is_made_again_unseen() {
+fn a_holder_reconnects_without_disturbing_the_job() {
     let server = Server::start();
     let gate = Gate::new(&server);
-    let run = watchful(&server, &["--ttl", "3s"], &gate, &server.url());
+    let run = start_job(&server, &["--ttl", "3s"], &gate, &server.url());
     for _ in 0..2 {
         server.redis.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-        extended(&server, 1);
+        wait_for_renewals(&server, 1);
     }
-    never_noticed(&server, run, &gate);
+    finish_undisturbed(&server, run, &gate);
 }
 
 #[test]
 fn flushed_scripts_are_sent_again_unseen() {
     let server = Server::start();
     let gate = Gate::new(&server);
-    let run = watchful(&server, &["--ttl", "3s"], &gate, &server.url());
+    let run = start_job(&server, &["--ttl", "3s"], &gate, &server.url());
     for _ in 0..2 {
         server.redis.tell(&["SCRIPT", "FLUSH"]);
-        extended(&server, 1);
+        wait_for_renewals(&server, 1);
     }
     server.redis.tell(&["SCRIPT", "FLUSH"]);
-    never_noticed(&server, run, &gate);
+    finish_undisturbed(&server, run, &gate);
 }
 
 #[test]
@@ -99,20 +97,20 @@ fn idle_connections_may_be_cut_between_extensions() {
     let server = Server::start();
     server.redis.tell(&["CONFIG", "SET", "timeout", "1"]);
     let gate = Gate::new(&server);
-    // Extended every 2.16 s: each time the connection has been cut.
-    let run = watchful(&server, &["--ttl", "9s"], &gate, &server.url());
-    extended(&server, 2);
-    never_noticed(&server, run, &gate);
+    // Renewals are 2.16 s apart, so the server closes the idle connection before each one.
+    let run = start_job(&server, &["--ttl", "9s"], &gate, &server.url());
+    wait_for_renewals(&server, 2);
+    finish_undisturbed(&server, run, &gate);
 }
 
 #[test]
-fn the_release_finds_its_connection_cut_and_makes_a_new_one() {
+fn the_release_reconnects_if_the_connection_was_closed() {
     let server = Server::start();
     server.redis.tell(&["CONFIG", "SET", "timeout", "1"]);
     let gate = Gate::new(&server);
-    // Nothing is sent between acquire and release: the first extension is due after 30 s.
-    let run = watchful(&server, &["--ttl", "30m"], &gate, &server.url());
-    wait_until("the connection is cut", SOON, || {
+    // Nothing is sent between acquire and release: the first renewal is due after 30 s.
+    let run = start_job(&server, &["--ttl", "30m"], &gate, &server.url());
+    wait_until("the server has closed the connection", SOON, || {
         let clients: String = server.redis.query(&["CLIENT", "LIST"]);
         clients.lines().count() == 1
     });
@@ -123,17 +121,17 @@ fn the_release_finds_its_connection_cut_and_makes_a_new_one() {
 }
 
 #[test]
-fn a_restart_of_redis_within_the_lease_goes_unseen() {
-    let mut server = persistent();
+fn a_redis_restart_within_the_lease_does_not_disturb_the_job() {
+    let mut server = persistent_server();
     let gate = Gate::new(&server);
-    let run = watchful(&server, &["--ttl", "9s"], &gate, &server.url());
-    extended(&server, 1);
+    let run = start_job(&server, &["--ttl", "9s"], &gate, &server.url());
+    wait_for_renewals(&server, 1);
     server.kill();
-    // Down for a second on purpose: long enough that an extension may fall into it.
-    stays("down", Duration::from_secs(1), || true);
+    // Redis stays down for a second, so that a renewal may fall within the outage.
+    stays("Redis is down", Duration::from_secs(1), || true);
     server.start_again();
-    extended(&server, 1);
-    never_noticed(&server, run, &gate);
+    wait_for_renewals(&server, 1);
+    finish_undisturbed(&server, run, &gate);
 }
 
 #[test]
@@ -141,13 +139,13 @@ fn one_failed_extension_is_repeated_until_it_succeeds() {
     let server = Server::start();
     let proxy = Proxy::on_port(&server);
     let gate = Gate::new(&server);
-    let run = watchful(&server, &["--ttl", "4s"], &gate, proxy.url());
+    let run = start_job(&server, &["--ttl", "4s"], &gate, proxy.url());
     proxy.set(Mode::Reset);
     let connections = proxy.seen().connections;
-    wait_until("an extension met the fault", SOON, || proxy.seen().connections > connections);
+    wait_until("a renewal has failed", SOON, || proxy.seen().connections > connections);
     proxy.set(Mode::Pass);
-    extended(&server, 2);
-    never_noticed(&server, run, &gate);
+    wait_for_renewals(&server, 2);
+    finish_undisturbed(&server, run, &gate);
 }
 
 #[test]
@@ -156,15 +154,15 @@ fn slow_replies_do_no_harm() {
     let proxy = Proxy::on_socket(&server);
     let gate = Gate::new(&server);
     proxy.set(Mode::Delay(Duration::from_millis(200)));
-    let run = watchful(&server, &["--ttl", "3s"], &gate, proxy.url());
-    extended(&server, 3);
+    let run = start_job(&server, &["--ttl", "3s"], &gate, proxy.url());
+    wait_for_renewals(&server, 3);
     proxy.set(Mode::Pass);
-    never_noticed(&server, run, &gate);
+    finish_undisturbed(&server, run, &gate);
 }
 
-/// A job of 7 s under a lease of 9 s (TERM would come after 6.4 s), with replies that take `delay`. Its first
-/// connection is closed while nothing moves on it.
-fn renewed_behind_slow_replies(delay: Duration, database: &str, options: &[&str]) {
+/// Runs a 7 s job with a 9 s lease; without a renewal it would get TERM after 6.4 s. Each reply takes `delay`. The
+/// first connection is closed while idle, so the renewal has to reconnect.
+fn assert_renewed_with_slow_replies(delay: Duration, database: &str, options: &[&str]) {
     let outcome = on_a_short_lease(Duration::from_millis(500), || {
         let server = Server::start();
         let proxy = Proxy::on_socket(&server);
@@ -179,23 +177,23 @@ fn renewed_behind_slow_replies(delay: Duration, database: &str, options: &[&str]
     outcome.any_output().expect_status(0);
 }
 
-/// A renewal then takes two replies: of SELECT on the new connection, and of its own.
+/// The renewal waits for two replies on the new connection: one to SELECT and one to the script.
 #[test]
-fn a_renewal_may_take_as_long_as_the_timeouts_allow_for_each_of_its_steps() {
-    renewed_behind_slow_replies(Duration::from_millis(600), "?db=1", &[]);
+fn each_step_of_a_renewal_has_its_own_timeout() {
+    assert_renewed_with_slow_replies(Duration::from_millis(600), "?db=1", &[]);
 }
 
 #[test]
-fn a_renewal_may_take_as_long_as_the_command_timeout_that_was_asked_for() {
-    renewed_behind_slow_replies(Duration::from_millis(1300), "", &["--command-timeout", "5s"]);
+fn a_renewal_may_use_the_whole_configured_command_timeout() {
+    assert_renewed_with_slow_replies(Duration::from_millis(1300), "", &["--command-timeout", "5s"]);
 }
 
 #[test]
 fn a_holder_goes_on_under_memory_pressure() {
     let server = Server::start();
     let gate = Gate::new(&server);
-    let run = watchful(&server, &["--ttl", "3s"], &gate, &server.url());
+    let run = start_job(&server, &["--ttl", "3s"], &gate, &server.url());
     server.redis.tell(&["CONFIG", "SET", "maxmemory", "1"]);
-    extended(&server, 5);
-    never_noticed(&server, run, &gate);
+    wait_for_renewals(&server, 5);
+    finish_undisturbed(&server, run, &gate);
 }

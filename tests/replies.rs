@@ -1,5 +1,4 @@
-//! Replies by their codes, from a fake: those that a real Redis gives only in states that a test
-//! cannot bring about, and those of servers that are no Redis.
+//! Replies from a fake server: errors that are hard to provoke in a real Redis, and replies in other protocols.
 
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use crate::support::fake::Fake;
 use crate::support::jobs::KEY;
 
 #[test]
-fn replies_that_no_test_can_provoke_are_classed_by_their_code() {
+fn error_replies_are_classified_by_their_code() {
     let table = [
         ("-OOM command not allowed when used memory > 'maxmemory'.", 69, "OOM"),
         ("-MASTERDOWN Link with MASTER is down", 69, "MASTERDOWN"),
@@ -17,7 +16,7 @@ fn replies_that_no_test_can_provoke_are_classed_by_their_code() {
         ("-TRYAGAIN Multiple keys request during rehashing of slot", 69, "TRYAGAIN"),
         ("-ERR max number of clients reached", 69, "max number of clients"),
         ("-LOADING Redis is loading the dataset in memory", 69, "LOADING"),
-        // Redis 6.2 puts its own words before the code of an error inside a script.
+        // Redis 6.2 adds a prefix before the code of an error inside a script.
         (
             "-ERR Error running script (call to f_1): @user_script:4: -NOREPLICAS Not enough good replicas to write.",
             69,
@@ -61,17 +60,17 @@ fn replies_that_no_test_can_provoke_are_classed_by_their_code() {
     ];
     for (reply, status, part) in table {
         let fake = Fake::answering(&format!("{reply}\r\n"));
-        // What trying again cannot change is told at once, however long the run could wait.
+        // A permanent error is reported at once, even if the run is allowed to wait.
         let wait: &[&str] = if status == 69 { &["-n"] } else { &["-w", "30s"] };
-        let text = tried(&fake.url(), wait).within(Duration::from_secs(5));
-        let lower = text.stderr_text().to_lowercase().contains(&part.to_lowercase());
-        text.check(lower, part);
-        refused(text, status, "");
+        let outcome = tried(&fake.url(), wait).within(Duration::from_secs(5));
+        let mentioned = outcome.stderr_text().to_lowercase().contains(&part.to_lowercase());
+        outcome.check(mentioned, part);
+        refused(outcome, status, "");
     }
 }
 
 #[test]
-fn what_is_no_redis_is_76() {
+fn a_reply_in_another_protocol_exits_76() {
     for reply in
         ["HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n", "220 mail ready\r\n", "SSH-2.0-x\r\n"]
     {
@@ -80,39 +79,39 @@ fn what_is_no_redis_is_76() {
     }
 }
 
-/// A reply of ours has less than two thousand bytes.
+/// A valid reply to a run's request is shorter than 2,000 bytes.
 #[test]
-fn an_endless_reply_costs_neither_time_nor_memory() {
-    let megabytes = 20_000_000;
+fn an_oversized_reply_takes_bounded_time_and_memory() {
+    let size = 20_000_000;
     for reply in [
         "$4000000000\r\nx".to_owned(),
-        format!("$4000000000\r\n{}", "x".repeat(megabytes)),
-        format!("+{}", "x".repeat(megabytes)),
-        "*1\r\n".repeat(megabytes / 4),
+        format!("$4000000000\r\n{}", "x".repeat(size)),
+        format!("+{}", "x".repeat(size)),
+        "*1\r\n".repeat(size / 4),
         "*4000000000\r\n".to_owned(),
-        format!("*1000000\r\n{}", ":1\r\n".repeat(megabytes / 4)),
+        format!("*1000000\r\n{}", ":1\r\n".repeat(size / 4)),
     ] {
         let fake = Fake::answering(&reply);
-        // In seconds of processor time, which others cannot use up, and in KiB: a fifth of a gigabyte of addresses, most of
-        // which are never touched.
+        // 8 s of CPU time, which does not depend on the machine's load, and 200 MB of address space, most of which is
+        // never touched.
         let limits = "ulimit -t 8; ulimit -v 200000";
         let line = format!("{limits}; exec redlock-run -n --url '{}' --key {KEY} true", fake.url());
-        // In a session of its own it shares the processors with all other tests together, not with each of them.
+        // In its own session, the run gets as large a share of the CPU as all other tests together.
         let outcome = Run::of("setsid", ["sh", "-c", &line]).finish().within(Duration::from_secs(30));
-        outcome.check(!outcome.stderr_text().contains("held by"), "never busy");
-        outcome.check(matches!(outcome.code(), Some(69 | 76)), "unavailable, or no Redis");
-        let failed = outcome.stderr_text().starts_with("redlock-run: ");
-        outcome.check(failed, "a line of ours");
+        outcome.check(!outcome.stderr_text().contains("held by"), "no claim that the lock is held");
+        outcome.check(matches!(outcome.code(), Some(69 | 76)), "69 (unavailable) or 76 (not Redis)");
+        let reported = outcome.stderr_text().starts_with("redlock-run: ");
+        outcome.check(reported, "a message from redlock-run");
     }
 }
 
 #[test]
-fn text_of_a_server_is_escaped_and_cut() {
+fn error_text_from_the_server_is_escaped_and_truncated() {
     let reply = format!("-OOM \u{1b}[31m{}\r\n", "long".repeat(500));
     let fake = Fake::answering(&reply);
     let outcome = tried(&fake.url(), &["-n"]);
     let text = outcome.stderr_text();
     outcome.check(!text.contains('\u{1b}'), "no escape character");
-    outcome.check(text.len() < 1000, "a bounded line");
+    outcome.check(text.len() < 1000, "a truncated message");
     refused(outcome, 69, "OOM");
 }

@@ -1,4 +1,4 @@
-//! Passwords and certificates that are replaced while a run goes on: some live for minutes.
+//! Passwords and certificates that are rotated during a run. Some are valid for only a few minutes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,34 +16,33 @@ use crate::support::{Run, Running, Server, wait_until};
 /// Short, so that a run that cannot renew it ends soon.
 const LEASE: &str = "3s";
 
-/// Replaces a file as those do who rotate secrets: at once.
+/// Replaces a file atomically, as tools that rotate secrets do.
 fn replace(file: &Path, text: &str) {
     let new = file.with_extension("new");
     fs::write(&new, text).expect("a file");
-    fs::rename(new, file).expect("the same directory");
+    fs::rename(new, file).expect("a rename within one directory");
 }
 
-/// Gives the user of the runs this password alone, and cuts all connections.
+/// Replaces the password of the user `runner`, and closes all connections.
 fn rotate(server: &Server, password: &str) {
     let password = format!(">{password}");
     server.redis.tell(&["ACL", "SETUSER", "runner", "on", "resetpass", &password, "~*", "+@all"]);
-    cut(server);
+    disconnect_clients(server);
 }
 
-fn cut(server: &Server) {
+fn disconnect_clients(server: &Server) {
     server.redis.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
 }
 
 /// Asserts that the lock is renewed for longer than its lease, and lets the job end.
 #[track_caller]
-fn goes_on(server: &Server, mut run: Running, gate: &Gate) {
-    stays("held", Duration::from_secs(5), || server.redis.exists(KEY));
+fn assert_keeps_lock(server: &Server, mut run: Running, gate: &Gate) {
+    stays("the lock is held", Duration::from_secs(5), || server.redis.exists(KEY));
     gate.open();
     run.finish().any_output().expect_status(0);
 }
 
-/// A file with the password, and the server that wants it.
-fn with_file() -> (Server, PathBuf) {
+fn server_with_password_file() -> (Server, PathBuf) {
     let server = Server::start();
     rotate(&server, "first");
     let file = server.dir().join("password");
@@ -51,7 +50,7 @@ fn with_file() -> (Server, PathBuf) {
     (server, file)
 }
 
-fn started(server: &Server, run: impl Fn(&str) -> Run) -> (Running, Gate) {
+fn start_job(server: &Server, run: impl Fn(&str) -> Run) -> (Running, Gate) {
     let gate = Gate::new(server);
     let mut run = run(&format!("echo $$; {}", gate.wait())).spawn();
     run.job();
@@ -59,19 +58,19 @@ fn started(server: &Server, run: impl Fn(&str) -> Run) -> (Running, Gate) {
 }
 
 #[test]
-fn a_run_goes_on_with_the_password_that_its_file_holds_by_then() {
-    let (server, file) = with_file();
+fn a_holder_rereads_a_rotated_password_file() {
+    let (server, file) = server_with_password_file();
     let name = file.to_str().expect("a path");
-    let (run, gate) = started(&server, |script| {
+    let (run, gate) = start_job(&server, |script| {
         sh(&server, &["--ttl", LEASE, "--user", "runner", "--password-file", name], script)
     });
     replace(&file, "second\n");
     rotate(&server, "second");
-    goes_on(&server, run, &gate);
+    assert_keeps_lock(&server, run, &gate);
 }
 
 #[test]
-fn a_run_goes_on_with_the_password_of_the_settings_file_and_a_waiter_goes_on_waiting() {
+fn holder_and_waiter_reread_a_rotated_password_from_the_settings_file() {
     let server = Server::start();
     rotate(&server, "first");
     let file = server.dir().join("settings");
@@ -80,19 +79,19 @@ fn a_run_goes_on_with_the_password_of_the_settings_file_and_a_waiter_goes_on_wai
     replace(&file, &settings("first"));
     let with_settings = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_CONFIG", &file);
     let (run, gate) =
-        started(&server, |script| with_settings(&["--ttl", LEASE, "--key", KEY, "--", "sh", "-c", script]));
+        start_job(&server, |script| with_settings(&["--ttl", LEASE, "--key", KEY, "--", "sh", "-c", script]));
     let mut waiter = with_settings(&["--key", KEY, "--", "echo", "mine"]).spawn();
-    wait_until("it waits", SOON, || server.waiters() == 1);
+    wait_until("the waiter is blocked", SOON, || server.waiters() == 1);
     replace(&file, &settings("second"));
     rotate(&server, "second");
-    goes_on(&server, run, &gate);
+    assert_keeps_lock(&server, run, &gate);
     waiter.finish().stdout("mine\n").expect_status(0);
 }
 
-/// A kubelet writes a changed secret up to a minute later than the server hears of it.
+/// A kubelet can update a mounted secret up to a minute after the server's password has changed.
 #[test]
-fn a_waiter_that_was_let_in_before_waits_for_the_file_to_hold_the_new_password() {
-    let (server, file) = with_file();
+fn a_waiter_that_logged_in_before_retries_until_its_password_file_is_updated() {
+    let (server, file) = server_with_password_file();
     server.redis.tell(&["SET", KEY, "another tool's", "PX", "600000"]);
     let name = file.to_str().expect("a path");
     let options = ["-v", "--user", "runner", "--password-file", name];
@@ -106,43 +105,43 @@ fn a_waiter_that_was_let_in_before_waits_for_the_file_to_hold_the_new_password()
 }
 
 #[test]
-fn so_does_one_whose_master_the_sentinels_name() {
+fn a_holder_rereads_a_rotated_password_file_with_sentinel() {
     let watched = Watched::start(1, None, None);
     let server = &watched.servers[0];
     rotate(server, "first");
     let file = server.dir().join("password");
     replace(&file, "first\n");
     let options = ["--ttl", LEASE, "--sentinel", MASTER, "--user", "runner"];
-    let (run, gate) = started(server, |script| {
+    let (run, gate) = start_job(server, |script| {
         sh(server, &[&options[..], &["--password-file", file.to_str().expect("a path")]].concat(), script)
             .env("REDLOCK_RUN_URL", watched.urls())
     });
     replace(&file, "second\n");
     rotate(server, "second");
-    goes_on(server, run, &gate);
+    assert_keeps_lock(server, run, &gate);
 }
 
 #[test]
-fn a_password_file_that_cannot_be_read_any_more_ends_no_run() {
-    let (server, file) = with_file();
+fn a_holder_survives_a_password_file_that_is_deleted_or_blocks() {
+    let (server, file) = server_with_password_file();
     let name = file.to_str().expect("a path");
     let options = ["--ttl", LEASE, "--user", "runner", "--password-file", name];
-    let (gone, gate) = started(&server, |script| sh(&server, &options, script));
+    let (run, gate) = start_job(&server, |script| sh(&server, &options, script));
     fs::remove_file(&file).expect("a file");
-    cut(&server);
-    goes_on(&server, gone, &gate);
+    disconnect_clients(&server);
+    assert_keeps_lock(&server, run, &gate);
 
     replace(&file, "first\n");
-    let (hangs, gate) = started(&server, |script| sh(&server, &options, script));
+    let (run, gate) = start_job(&server, |script| sh(&server, &options, script));
     fs::remove_file(&file).expect("a file");
     mkfifo(&file, Mode::S_IRWXU).expect("a pipe");
-    cut(&server);
-    goes_on(&server, hangs, &gate);
+    disconnect_clients(&server);
+    assert_keeps_lock(&server, run, &gate);
 }
 
 #[test]
 fn a_password_from_a_pipe_is_remembered() {
-    let (server, _) = with_file();
+    let (server, _) = server_with_password_file();
     let gate = Gate::new(&server);
     let line = format!(
         "redlock-run --ttl {LEASE} --user runner --password-file <(echo first) --key {KEY} -- sh -c 'echo $$; {}'",
@@ -150,14 +149,13 @@ fn a_password_from_a_pipe_is_remembered() {
     );
     let mut run = Run::of("bash", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).spawn();
     run.job();
-    cut(&server);
-    goes_on(&server, run, &gate);
+    disconnect_clients(&server);
+    assert_keeps_lock(&server, run, &gate);
 }
 
 #[test]
-fn a_run_goes_on_with_the_authority_that_its_file_holds_by_then() {
-    let Some(files) = Certificates::make("a_run_goes_on_with_the_authority_that_its_file_holds_by_then")
-    else {
+fn a_holder_rereads_a_rotated_ca_certificate() {
+    let Some(files) = Certificates::make("a_holder_rereads_a_rotated_ca_certificate") else {
         return;
     };
     let (server, url) = files.server("ecdsa", &[]);
@@ -165,10 +163,10 @@ fn a_run_goes_on_with_the_authority_that_its_file_holds_by_then() {
     let copy = |name: &str| replace(&file, &fs::read_to_string(files.file(name)).expect("a file"));
     copy("ca.crt");
     let options = ["--ttl", LEASE, "--url", &url, "--cacert", file.to_str().expect("a path")];
-    let (run, gate) = started(&server, |script| sh(&server, &options, script));
+    let (run, gate) = start_job(&server, |script| sh(&server, &options, script));
     copy("itself.crt");
     let [cert, key] = ["itself.crt", "itself.key"].map(|name| files.file(name));
     server.redis.tell(&["CONFIG", "SET", "tls-cert-file", &cert, "tls-key-file", &key]);
-    cut(&server);
-    goes_on(&server, run, &gate);
+    disconnect_clients(&server);
+    assert_keeps_lock(&server, run, &gate);
 }

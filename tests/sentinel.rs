@@ -1,4 +1,4 @@
-//! `--sentinel`: the master may be another server by now.
+//! `--sentinel`: finding the master, and keeping locks safe during a failover.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::support::sentinels::{MASTER, Watched};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, side_by_side, trials, wait_until};
 
-/// `redlock-run --key job OPTIONS -- sh -c SCRIPT`, told of the Sentinels.
+/// `redlock-run --key job OPTIONS -- sh -c SCRIPT`, configured to use the Sentinels.
 fn run(watched: &Watched, options: &[&str], script: &str) -> Run {
     let job = ["--", "sh", "-c", script];
     let run = Run::without_url(["--key", KEY, "--sentinel", MASTER].iter().chain(options).chain(&job));
@@ -17,28 +17,28 @@ fn run(watched: &Watched, options: &[&str], script: &str) -> Run {
 }
 
 #[test]
-fn a_lock_outlives_a_failover_while_it_is_held_waited_for_and_released() {
+fn holder_and_waiter_survive_a_failover() {
     for _ in 0..trials(1) {
         let watched = Watched::start(2, None, None);
         let gate = Gate::new(&watched.servers[0]);
         let mut holder = run(&watched, &["--ttl", "20s"], &format!("echo $$; {}", gate.wait())).spawn();
         holder.job();
         let mut waiter = run(&watched, &[], "echo mine").spawn();
-        wait_until("it waits", SOON, || watched.servers[0].waiters() == 1);
+        wait_until("the waiter is blocked", SOON, || watched.servers[0].waiters() == 1);
         watched.fail_over();
-        let new = &watched.servers[watched.master().expect("a master")].redis;
-        assert!(new.exists(KEY), "a replica had it");
-        stays("it is kept", Duration::from_secs(2), || waiter.status().is_none());
+        let new_master = &watched.servers[watched.master().expect("a master")].redis;
+        assert!(new_master.exists(KEY), "the lock was not replicated");
+        stays("the waiter keeps waiting", Duration::from_secs(2), || waiter.status().is_none());
         gate.open();
         holder.finish().any_output().expect_status(0);
         waiter.finish().stdout("mine\n").expect_status(0);
     }
 }
 
-/// At any moment somebody waits, runs and releases. In every second trial the replicas have heard nothing for 5 s when
-/// one of them takes over. Two jobs at once would meet at a file that each of them locks.
+/// Six clients compete for the lock throughout. In every second trial, replication is cut off 5 s before the failover.
+/// Each job also locks a file, which detects overlaps.
 #[test]
-fn no_two_jobs_overlap_while_masters_come_and_go() {
+fn jobs_never_overlap_during_a_failover() {
     side_by_side(trials(2), |trial| {
         let watched = Watched::start(2, None, None);
         let dir = watched.servers[0].dir();
@@ -56,7 +56,7 @@ fn no_two_jobs_overlap_while_masters_come_and_go() {
         }
         watched.fail_over();
         let before = clients.iter().map(|client| client.stdout_so_far().len()).sum::<usize>();
-        wait_until("others have run since", Duration::from_secs(30), || {
+        wait_until("more jobs have run after the failover", Duration::from_secs(30), || {
             clients.iter().map(|client| client.stdout_so_far().len()).sum::<usize>() > before + 100
         });
         std::fs::write(dir.join("stop"), "").expect("a file");
@@ -72,16 +72,16 @@ fn no_two_jobs_overlap_while_masters_come_and_go() {
     });
 }
 
-/// The old master still answers, but whoever comes later asks the new one.
+/// The old master still replies, but after a failover new runs would use a replica that lacks its locks.
 #[test]
-fn a_master_that_no_replica_follows_any_more_grants_nothing() {
+fn a_master_cut_off_from_its_replicas_neither_grants_nor_renews_locks() {
     for _ in 0..trials(1) {
         let watched = Watched::start(2, None, None);
         let mut holder = run(&watched, &["--ttl", "4s"], SLEEPS).spawn();
         let job = holder.job();
         watched.cut_off_replicas();
         run(&watched, &["-n"], "echo ran").finish().any_output().expect_status(75);
-        // Its renewals are confirmed by nobody.
+        // No replica confirms the holder's renewals.
         holder.finish().any_output().expect_status(79);
         assert!(job.is_dead());
         let outcome = run(&watched, &["-n"], "echo ran").finish();
@@ -91,14 +91,14 @@ fn a_master_that_no_replica_follows_any_more_grants_nothing() {
     }
 }
 
-/// The wait ends while a replica is still waited for, in one way or another.
+/// The wait limits expire at different stages of waiting for the replica's confirmation.
 #[test]
-fn a_lock_that_no_replica_confirms_is_given_back() {
+fn a_lock_that_no_replica_confirms_is_released() {
     let watched = Watched::start(1, None, None);
     watched.cut_off_replicas();
     for wait in ["300ms", "1s", "1700ms", "2300ms"] {
         run(&watched, &["-w", wait], "echo ran").finish().any_output().expect_status(69);
-        wait_until("nothing stays", SOON, || !watched.servers[0].redis.exists(KEY));
+        wait_until("the lock is released", SOON, || !watched.servers[0].redis.exists(KEY));
     }
 }
 
@@ -109,14 +109,14 @@ fn with_all_replicas_down_the_master_is_enough() {
     holder.job();
     watched.servers[1].pause();
     // Longer than the lease.
-    stays("the job goes on", Duration::from_secs(12), || holder.status().is_none());
+    stays("the job keeps running", Duration::from_secs(12), || holder.status().is_none());
     holder.signal(SIGTERM);
     holder.finish().any_output().expect_signal(SIGTERM);
     run(&watched, &["-n"], "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
 #[test]
-fn an_unknown_master_is_answered_with_those_that_are_known() {
+fn the_error_for_an_unknown_master_lists_the_known_ones() {
     let watched = Watched::start(0, None, None);
     let args = ["--key", KEY, "--sentinel", "yourmaster", "true"];
     let outcome = Run::without_url(args).env("REDLOCK_RUN_URL", watched.urls()).finish();
@@ -140,10 +140,10 @@ fn the_sentinels_have_a_password_of_their_own() {
 }
 
 #[test]
-fn a_sentinel_that_hangs_costs_nothing() {
+fn a_hanging_sentinel_does_not_delay_the_run() {
     let watched = Watched::start(0, None, None);
     watched.stop_sentinel(0);
     let outcome = run(&watched, &["-n"], "echo ran").finish();
-    // Each question to it would take a second.
+    // Waiting for that Sentinel would take a second per request.
     outcome.within(Duration::from_millis(900)).stdout("ran\n").expect_status(0);
 }

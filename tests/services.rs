@@ -1,16 +1,16 @@
-//! What a service manager tells a service about itself.
+//! Environment variables in which a service manager passes a service its own pid.
 
 use crate::support::jobs::KEY;
 use crate::support::{Run, Server};
 
-/// Starts `redlock-run` with these variables, in which `$$` is its own pid, and `command` under the lock.
+/// A run of `command` with `variables` set. In their values, `$$` is the pid of redlock-run.
 fn started_with(server: &Server, variables: &str, options: &str, command: &str) -> Run {
     let line = format!("{variables} exec redlock-run {options} --key {KEY} -- sh -c \"$0\"");
     Run::of("sh", ["-c", &line, command]).env("REDLOCK_RUN_URL", server.url())
 }
 
 #[test]
-fn variables_that_name_our_pid_name_the_commands() {
+fn systemd_pid_variables_are_rewritten_to_the_jobs_pid() {
     let server = Server::start();
     for options in ["", "--no-guard"] {
         let variables = "LISTEN_FDS=1 LISTEN_PID=$$ LISTEN_PIDFDID=77 WATCHDOG_PID=$$ SYSTEMD_EXEC_PID=$$";
@@ -20,9 +20,9 @@ fn variables_that_name_our_pid_name_the_commands() {
     }
 }
 
-/// A number may be the same by chance, and in a container our pid is 1.
+/// An unrelated value can equal the wrapper's pid by chance, especially in a container, where that pid is 1.
 #[test]
-fn variables_that_name_somebody_else_or_no_process_stay() {
+fn other_pids_and_unrelated_variables_are_unchanged() {
     let server = Server::start();
     let variables = "LISTEN_PID=1 LISTEN_PIDFDID=77 SSH_AGENT_PID=4711 PORT=$$ SHOULD=$$";
     let command = "echo $LISTEN_PID $LISTEN_PIDFDID $SSH_AGENT_PID $((PORT - SHOULD)) $((PORT == $$))";

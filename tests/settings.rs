@@ -7,10 +7,10 @@ use crate::support::{Run, Server, container};
 
 const PASSWORD: &str = "S3cret";
 
-/// A socket that nobody listens on.
+/// The address of a socket that does not exist.
 const DEAD: &str = "unix:///no/such/socket";
 
-/// A run that finds `text` in the settings file and is told of no Redis otherwise.
+/// A run with `text` as its settings file, and no other Redis address.
 fn with_settings(server: &Server, text: &str) -> Run {
     let file = server.dir().join("settings");
     fs::write(&file, text).expect("a file");
@@ -18,55 +18,57 @@ fn with_settings(server: &Server, text: &str) -> Run {
 }
 
 #[track_caller]
-fn ran(run: Run) {
+fn assert_runs(run: Run) {
     run.finish().stdout("ran\n").expect_status(0);
 }
 
 #[test]
-fn the_file_comes_after_our_variable_and_before_the_common_one() {
+fn the_file_overrides_redis_url_but_not_redlock_run_url() {
     let server = Server::start();
     let alive = format!("REDLOCK_RUN_URL={}\n", server.url());
-    ran(with_settings(&server, &alive).env("REDIS_URL", DEAD));
-    ran(with_settings(&server, &format!("REDLOCK_RUN_URL={DEAD}\n")).env("REDLOCK_RUN_URL", server.url()));
-    ran(with_settings(&server, "# nothing\n").env("REDIS_URL", server.url()));
+    assert_runs(with_settings(&server, &alive).env("REDIS_URL", DEAD));
+    assert_runs(
+        with_settings(&server, &format!("REDLOCK_RUN_URL={DEAD}\n")).env("REDLOCK_RUN_URL", server.url()),
+    );
+    assert_runs(with_settings(&server, "# nothing\n").env("REDIS_URL", server.url()));
 }
 
 #[test]
 fn a_file_that_is_not_needed_is_not_read() {
     let server = Server::start();
-    ran(with_settings(&server, "nonsense\n").env("REDLOCK_RUN_URL", server.url()));
+    assert_runs(with_settings(&server, "nonsense\n").env("REDLOCK_RUN_URL", server.url()));
 }
 
 #[test]
-fn values_reach_to_the_end_of_the_line_and_may_have_quotes() {
+fn values_extend_to_the_end_of_the_line_and_may_be_quoted() {
     let server = Server::start_with_password("p=# 'w\"");
-    for (url, password) in [("'", "\""), ("", ""), ("\"", "'")] {
+    for (url_quote, password_quote) in [("'", "\""), ("", ""), ("\"", "'")] {
         let text = format!(
-            "# A comment\r\n\r\n  REDLOCK_RUN_URL = {url}{}{url}\r\n\
-             REDLOCK_RUN_PASSWORD=older\nREDLOCK_RUN_PASSWORD={password}p=# 'w\"{password}  ",
+            "# A comment\r\n\r\n  REDLOCK_RUN_URL = {url_quote}{}{url_quote}\r\n\
+             REDLOCK_RUN_PASSWORD=older\nREDLOCK_RUN_PASSWORD={password_quote}p=# 'w\"{password_quote}  ",
             server.url()
         );
-        ran(with_settings(&server, &text));
+        assert_runs(with_settings(&server, &text));
     }
 }
 
 #[test]
-fn a_comment_may_stand_behind_a_value_that_is_no_secret_or_has_quotes() {
+fn a_comment_may_follow_a_quoted_or_non_secret_value() {
     let server = Server::start_with_password("S3 #cret");
     let text = format!(
         "export REDLOCK_RUN_URL={} # the first one\nREDLOCK_RUN_PASSWORD='S3 #cret' # 'prod'\n",
         server.url()
     );
-    ran(with_settings(&server, &text));
-    ran(with_settings(&server, &text.replace('\n', "\r")));
+    assert_runs(with_settings(&server, &text));
+    assert_runs(with_settings(&server, &text.replace('\n', "\r")));
 }
 
-/// As in the files of sysctl.d: so one file does for hosts with old and new programs.
+/// As in sysctl.d. This lets hosts with old and new versions share one file.
 #[test]
-fn a_setting_that_only_later_releases_know_can_be_marked_with_a_dash() {
+fn an_unknown_setting_with_a_leading_dash_is_ignored() {
     let server = Server::start_with_password(PASSWORD);
     let text = format!("-REDLOCK_RUN_LATER=x\nREDLOCK_RUN_URL={}\n", server.url());
-    ran(with_settings(&server, &format!("{text}-REDLOCK_RUN_PASSWORD={PASSWORD}\n")));
+    assert_runs(with_settings(&server, &format!("{text}-REDLOCK_RUN_PASSWORD={PASSWORD}\n")));
     let unmarked = with_settings(&server, &text[1..]).finish();
     unmarked.stderr_contains("line 1: not a setting").expect_status(78);
     with_settings(&server, "-s3cret\n").finish().stderr_contains("not a setting").expect_status(78);
@@ -77,22 +79,22 @@ fn the_files_password_is_only_for_the_files_address() {
     let server = Server::start_with_password(PASSWORD);
     let password = format!("REDLOCK_RUN_PASSWORD={PASSWORD}\n");
     let text = format!("{password}REDLOCK_RUN_URL={}\n", server.url());
-    ran(with_settings(&server, &text));
-    // What is nearer to the command line wins.
+    assert_runs(with_settings(&server, &text));
+    // The environment overrides the file.
     let wrong = text.replace(PASSWORD, "wr0ng");
-    ran(with_settings(&server, &wrong).env("REDLOCK_RUN_PASSWORD", PASSWORD));
+    assert_runs(with_settings(&server, &wrong).env("REDLOCK_RUN_PASSWORD", PASSWORD));
     let elsewhere = with_settings(&server, &text).env("REDLOCK_RUN_URL", server.url());
     elsewhere.finish().stderr_contains("password").expect_status(77);
 }
 
-/// In a mount namespace, whose `/etc` is the test's own.
+/// Runs in a mount namespace with a private `/etc`.
 #[test]
-fn without_another_name_it_is_the_file_in_etc() {
-    if !container::possible("without_another_name_it_is_the_file_in_etc") {
+fn the_default_settings_file_is_in_etc() {
+    if !container::possible("the_default_settings_file_is_in_etc") {
         return;
     }
     let server = Server::start();
     let script = "mount -t tmpfs none /etc && echo \"REDLOCK_RUN_URL=$1\" >/etc/redlock-run.conf &&
         unset REDLOCK_RUN_CONFIG REDLOCK_RUN_URL && exec redlock-run -n --key job -- echo ran";
-    ran(container::init(&server, &["sh", "-c", script, "sh", &server.url()]));
+    assert_runs(container::init(&server, &["sh", "-c", script, "sh", &server.url()]));
 }

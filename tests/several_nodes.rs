@@ -23,29 +23,29 @@ fn run_on(urls: &str, options: &[&str], script: &str) -> Run {
     Run::without_url(["--key", KEY].iter().chain(options).chain(&job)).env("REDLOCK_RUN_URL", urls)
 }
 
-fn holders(servers: &[Server]) -> usize {
+fn nodes_with_lock(servers: &[Server]) -> usize {
     servers.iter().filter(|server| server.redis.exists(KEY)).count()
 }
 
 #[test]
-fn the_lock_stands_on_every_node_and_is_given_back_on_each() {
+fn the_lock_is_acquired_and_released_on_every_node() {
     let servers = servers(3);
     let options: Vec<String> = servers.iter().flat_map(|server| ["--url".into(), server.tcp_url()]).collect();
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
     let mut run = run_on("redis://127.0.0.1:1", &options, SLEEPS).spawn();
     run.job();
-    wait_until("each has it", SOON, || holders(&servers) == 3);
+    wait_until("all nodes have the lock", SOON, || nodes_with_lock(&servers) == 3);
     let values: Vec<_> = servers.iter().map(|server| server.redis.get(KEY)).collect();
     assert!(values.iter().all(|value| *value == values[0]), "{values:?}");
     run_on(&urls(&servers), &["-n"], "true").finish().stderr_contains("held by").expect_status(75);
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
-    wait_until("each is free", SOON, || holders(&servers) == 0);
+    wait_until("no node has the lock", SOON, || nodes_with_lock(&servers) == 0);
 }
 
-/// What a node can do wrong while its majority is well.
+/// How a node of the minority fails.
 #[derive(Clone, Copy, Debug)]
-enum Trouble {
+enum Fault {
     Killed,
     Stopped,
     /// Replies one byte at a time.
@@ -54,49 +54,49 @@ enum Trouble {
 }
 
 #[test]
-fn a_minority_in_trouble_is_not_noticed() {
-    let troubles = [Trouble::Killed, Trouble::Stopped, Trouble::Trickling, Trouble::WrongPassword];
+fn a_failing_minority_does_not_affect_the_run() {
+    let faults = [Fault::Killed, Fault::Stopped, Fault::Trickling, Fault::WrongPassword];
     side_by_side(8, |number| {
-        let (count, trouble) = ([3, 5][number as usize % 2], troubles[number as usize / 2]);
+        let (count, fault) = ([3, 5][number as usize % 2], faults[number as usize / 2]);
         let mut servers = servers(count);
         let healthy = count / 2 + 1;
         let proxies: Vec<_> = servers[healthy..].iter().map(Proxy::on_port).collect();
-        let bad = proxies.iter().map(|proxy| proxy.url().to_owned()).collect::<Vec<_>>();
+        let faulty_urls = proxies.iter().map(|proxy| proxy.url().to_owned()).collect::<Vec<_>>();
         for (server, proxy) in servers[healthy..].iter_mut().zip(&proxies) {
-            match trouble {
-                Trouble::Killed => server.kill(),
-                Trouble::Stopped => server.pause(),
-                Trouble::Trickling => proxy.set(Mode::Trickle(Duration::from_millis(200))),
-                Trouble::WrongPassword => server.redis.tell(&["CONFIG", "SET", "requirepass", "S3cret"]),
+            match fault {
+                Fault::Killed => server.kill(),
+                Fault::Stopped => server.pause(),
+                Fault::Trickling => proxy.set(Mode::Trickle(Duration::from_millis(200))),
+                Fault::WrongPassword => server.redis.tell(&["CONFIG", "SET", "requirepass", "S3cret"]),
             }
         }
-        let all = format!("{} {}", urls(&servers[..healthy]), bad.join(" "));
-        // Longer than a renewal.
-        let outcome = run_on(&all, &["-n", "--ttl", "2s"], "sleep 1; echo ran").finish();
+        let all_urls = format!("{} {}", urls(&servers[..healthy]), faulty_urls.join(" "));
+        // The job runs long enough to need a renewal.
+        let outcome = run_on(&all_urls, &["-n", "--ttl", "2s"], "sleep 1; echo ran").finish();
         outcome.stdout("ran\n").within(Duration::from_millis(2500)).expect_status(0);
-        assert_eq!(holders(&servers[..healthy]), 0, "{trouble:?} of {count}");
-        if let Trouble::Stopped = trouble {
+        assert_eq!(nodes_with_lock(&servers[..healthy]), 0, "{fault:?} of {count}");
+        if let Fault::Stopped = fault {
             servers[healthy..].iter().for_each(Server::resume);
-            let what = "what lay in the sockets of the stopped nodes is carried out";
-            wait_until(what, SOON, || holders(&servers[healthy..]) == 0);
+            let what = "the resumed nodes have executed their buffered requests";
+            wait_until(what, SOON, || nodes_with_lock(&servers[healthy..]) == 0);
         }
     });
 }
 
 #[test]
-fn a_node_that_has_forgotten_the_lock_gets_it_back() {
+fn the_lock_is_restored_on_a_node_that_restarts_empty() {
     let mut servers = servers(3);
     let mut run = run_on(&urls(&servers), &["--ttl", "3s"], SLEEPS).spawn();
     run.job();
-    wait_until("each has it", SOON, || holders(&servers) == 3);
+    wait_until("all nodes have the lock", SOON, || nodes_with_lock(&servers) == 3);
     for server in &mut servers {
         server.kill();
         server.start_again();
-        wait_until("it has it again", SOON, || server.redis.exists(KEY));
+        wait_until("the lock is restored", SOON, || server.redis.exists(KEY));
     }
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
-    assert_eq!(holders(&servers), 0);
+    assert_eq!(nodes_with_lock(&servers), 0);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn a_lock_that_is_gone_from_a_majority_is_lost() {
     )
     .spawn();
     run.job();
-    wait_until("each has it", SOON, || holders(&servers) == 3);
+    wait_until("all nodes have the lock", SOON, || nodes_with_lock(&servers) == 3);
     for server in &servers[1..] {
         server.redis.tell(&["SET", KEY, "another's", "PX", "60000"]);
     }
@@ -120,31 +120,31 @@ fn a_lock_that_is_gone_from_a_majority_is_lost() {
     }
 }
 
-/// The job ignores TERM; the nodes are stopped, so that nothing refuses.
+/// The job ignores TERM. The nodes are paused, so requests hang instead of failing at once.
 #[test]
 fn without_a_majority_the_job_is_dead_before_its_lease_ends() {
     side_by_side(trials(3), |trial| {
         let servers = servers(3);
         let mut run = run_on(&urls(&servers), &["--ttl", "2s"], IGNORES_TERM).spawn();
         let job = run.job();
-        // A random moment between two renewals.
+        // Each trial picks a different moment between two renewals.
         std::thread::sleep(Duration::from_millis(u64::from(trial % 10) * 70));
         let stopped_at = SystemTime::now();
         servers[1..].iter().for_each(Server::pause);
-        // A renewal that was under way counts from before.
+        // Even a renewal in flight was sent before the pause, so its lease ends within 2 s.
         dead_before(stopped_at + Duration::from_secs(2), &[job]);
         run.finish().any_output().expect_status(79);
     });
 }
 
 #[test]
-fn too_few_nodes_are_69_and_each_is_named_with_its_cause() {
+fn too_few_nodes_exit_69_and_report_each_nodes_error() {
     let mut servers = servers(3);
     servers[1].kill();
     servers[2].pause();
-    let all = urls(&servers);
+    let all_urls = urls(&servers);
     let (refused, silent) = (servers[1].port(), servers[2].port());
-    let outcome = run_on(&all, &["-n", "--command-timeout", "500ms"], "echo ran").finish();
+    let outcome = run_on(&all_urls, &["-n", "--command-timeout", "500ms"], "echo ran").finish();
     outcome
         .stderr_contains("only 1 of 3 nodes granted lock 'job', 2 needed; ")
         .stderr_contains(&format!("127.0.0.1:{refused}: connection refused"))
@@ -164,16 +164,17 @@ fn the_same_node_under_two_names_is_refused() {
     assert!(!servers[0].redis.exists(KEY));
 }
 
-/// One try each, in the same instant: split votes are drawn again until somebody has a majority.
+/// All runs start together with `-n`. After a split vote they retry until one has a majority.
 #[test]
-fn of_a_crowd_that_asks_at_once_exactly_one_runs() {
+fn exactly_one_of_many_simultaneous_runs_gets_the_lock() {
     for _ in 0..trials(2) {
         let servers = servers(3);
-        let all = urls(&servers);
+        let all_urls = urls(&servers);
         let gate = Gate::new(&servers[0]);
         let script = format!("{}; exec redlock-run -q -n -k {KEY} -- sh -c 'echo ran; sleep 3'", gate.wait());
-        let mut runs: Vec<_> =
-            (0..30).map(|_| Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", &all).spawn()).collect();
+        let mut runs: Vec<_> = (0..30)
+            .map(|_| Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", &all_urls).spawn())
+            .collect();
         gate.open();
         let outcomes: Vec<Outcome> = runs.iter_mut().map(crate::support::Running::finish).collect();
         let ran = outcomes.iter().filter(|outcome| outcome.stdout_text() == "ran\n").count();
@@ -185,81 +186,87 @@ fn of_a_crowd_that_asks_at_once_exactly_one_runs() {
 #[test]
 fn a_waiter_is_woken_by_the_release() {
     let servers = servers(3);
-    let all = urls(&servers);
-    let mut holder = run_on(&all, &[], SLEEPS).spawn();
+    let all_urls = urls(&servers);
+    let mut holder = run_on(&all_urls, &[], SLEEPS).spawn();
     holder.job();
-    let mut waiter = run_on(&all, &["-q"], "date +%s.%N").spawn();
-    wait_until("it waits", SOON, || servers.iter().any(|server| server.redis.calls("blpop") > 0));
-    let freed = Instant::now();
+    let mut waiter = run_on(&all_urls, &["-q"], "date +%s.%N").spawn();
+    wait_until("the waiter is blocked", SOON, || {
+        servers.iter().any(|server| server.redis.calls("blpop") > 0)
+    });
+    let released = Instant::now();
     holder.signal(SIGTERM);
     waiter.wait_for_stdout("\n");
-    assert!(freed.elapsed() < Duration::from_secs(1), "{:?}", freed.elapsed());
+    assert!(released.elapsed() < Duration::from_secs(1), "{:?}", released.elapsed());
     waiter.finish().any_output().expect_status(0);
 }
 
 #[test]
-fn one_try_ends_after_two_seconds_also_when_nodes_that_disagree_fall_silent() {
+fn a_no_wait_run_gives_up_early_if_nodes_hang_after_a_split_vote() {
     let servers = servers(3);
-    // Two others have a node each: nobody has a majority.
+    // Two other clients hold one node each, so there is no majority. With `-n`, retries end after 2 s, long before the
+    // command timeout.
     servers[0].redis.tell(&["SET", KEY, "one", "PX", "60000"]);
     servers[1].redis.tell(&["SET", KEY, "another", "PX", "60000"]);
     let began = Instant::now();
     let mut run = run_on(&urls(&servers), &["-n", "--command-timeout", "20s"], "echo ran").spawn();
-    wait_until("it has tried more than once", SOON, || servers[2].redis.calls("eval") > 3);
+    wait_until("the run has retried", SOON, || servers[2].redis.calls("eval") > 3);
     servers.iter().for_each(Server::pause);
     run.finish().any_output().expect_status(69);
     assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
 }
 
-/// A run inside it needs a majority of the nodes that know the one around it.
+/// A nested run needs the outer run's lock on a majority of the nodes.
 #[test]
-fn runs_inside_a_run_share_its_lock() {
+fn a_nested_run_shares_the_outer_runs_lock() {
     let mut servers = servers(3);
-    let all = urls(&servers);
+    let all_urls = urls(&servers);
     let inner = format!("redlock-run -n -k {KEY} -c 'echo $REDLOCK_RUN_FENCING_TOKEN'");
     let script = format!("echo $REDLOCK_RUN_FENCING_TOKEN; {inner}");
-    for forgets in [false, true] {
-        if forgets {
+    for one_node_down in [false, true] {
+        if one_node_down {
             servers[0].kill();
         }
-        let outcome = run_on(&all, &[], &script).finish();
+        let outcome = run_on(&all_urls, &[], &script).finish();
         let text = outcome.stdout_text();
-        let said: Vec<&str> = text.lines().collect();
-        outcome.check(said.len() == 2 && said[0] == said[1] && !said[0].is_empty(), "one token, twice");
+        let tokens: Vec<&str> = text.lines().collect();
+        outcome.check(
+            tokens.len() == 2 && tokens[0] == tokens[1] && !tokens[0].is_empty(),
+            "the same token in both runs",
+        );
         outcome.any_output().expect_status(0);
     }
-    assert_eq!(holders(&servers[1..]), 0);
-    // And another key is its own lock.
+    assert_eq!(nodes_with_lock(&servers[1..]), 0);
+    // A nested run with another key acquires its own lock.
     let other = "redlock-run -n -k other -c 'echo inside'";
-    run_on(&all, &[], other).finish().stdout("inside\n").expect_status(0);
+    run_on(&all_urls, &[], other).finish().stdout("inside\n").expect_status(0);
 }
 
 #[test]
 fn fencing_tokens_grow_whichever_majority_answers() {
     let servers = servers(3);
-    let all = urls(&servers);
+    let all_urls = urls(&servers);
     let mut last = 0;
     for number in 0..12 {
-        let away = &servers[number % 3];
-        away.pause();
-        // A clock that is ahead, which only some of the nodes have seen.
+        let paused = &servers[number % 3];
+        paused.pause();
+        // Simulate a token from a clock that is ahead, stored on one node only.
         if number == 4 {
             servers[(number + 1) % 3].redis.tell(&["SET", "job:fence", "4503599627370496"]);
         }
-        let outcome = run_on(&all, &["-w", "20s"], "echo $REDLOCK_RUN_FENCING_TOKEN").finish();
+        let outcome = run_on(&all_urls, &["-w", "20s"], "echo $REDLOCK_RUN_FENCING_TOKEN").finish();
         let token: u64 = outcome.stdout_text().trim().parse().expect("a number");
         outcome.any_output().expect_status(0);
         assert!(token > last, "{token} after {last}");
         last = token;
-        away.resume();
+        paused.resume();
     }
 }
 
 #[test]
-fn status_tells_what_a_majority_says() {
+fn status_reports_the_state_of_the_majority() {
     let servers = servers(3);
-    let all = urls(&servers);
-    let status = || Run::without_url(["status", KEY]).env("REDLOCK_RUN_URL", &all);
+    let all_urls = urls(&servers);
+    let status = || Run::without_url(["status", KEY]).env("REDLOCK_RUN_URL", &all_urls);
     servers[0].redis.tell(&["SET", KEY, "left over"]);
     status().finish().stdout_contains("free").expect_status(1);
     let mut run = run_on(&urls(&servers[1..]), &[], SLEEPS).spawn();

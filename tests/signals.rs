@@ -1,4 +1,4 @@
-//! Signals while there is a job: to it and its group, exactly once, and no more than that.
+//! Signals while the job runs: each is forwarded to the job's process group exactly once.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::SOON;
 use crate::support::{Run, Running, Server, wait_until};
 
-/// A bash job that says which signals it gets, one line each, until it gets USR2 twice.
-const REPORTS: &str = "exec 2>/dev/null; for s in HUP INT QUIT TERM USR1 ALRM WINCH RTMIN RTMIN+3; do trap \"echo got $s\" $s; done; \
+/// A bash job that prints a line for each signal, and exits after the second USR2.
+const PRINTS_SIGNALS: &str = "exec 2>/dev/null; for s in HUP INT QUIT TERM USR1 ALRM WINCH RTMIN RTMIN+3; do trap \"echo got $s\" $s; done; \
      trap 'echo got USR2; n=$((n+1))' USR2; echo ready; while [ \"${n:-0}\" -lt 2 ]; do sleep 0.02; done; exit 0";
 
-/// `REPORTS` under the lock, once its traps are set.
-fn reporting(server: &Server) -> Running {
-    let args = ["--key", KEY, "--", "bash", "-c", REPORTS];
+/// Starts `PRINTS_SIGNALS` under the lock, and waits until its traps are set.
+fn start_signal_printer(server: &Server) -> Running {
+    let args = ["--key", KEY, "--", "bash", "-c", PRINTS_SIGNALS];
     let mut run = Run::on(server, args).spawn();
     run.wait_for_stdout("ready\n");
     run
@@ -29,7 +29,7 @@ fn send(run: &Running, signal: i32) {
 #[test]
 fn each_signal_reaches_the_job_exactly_once() {
     let server = Server::start();
-    let mut run = reporting(&server);
+    let mut run = start_signal_printer(&server);
     let signals = [
         ("HUP", libc::SIGHUP),
         ("INT", libc::SIGINT),
@@ -42,23 +42,23 @@ fn each_signal_reaches_the_job_exactly_once() {
         ("RTMIN+3", libc::SIGRTMIN() + 3),
         ("USR2", libc::SIGUSR2),
     ];
-    let mut wanted = String::from("ready\n");
+    let mut expected = String::from("ready\n");
     for (name, number) in signals {
         send(&run, number);
         let line = format!("got {name}\n");
         run.wait_for_stdout(&line);
-        wanted += &line;
+        expected += &line;
     }
-    // USR2 again ends the job: whatever had been sent twice would stand before it.
+    // The second USR2 ends the job. A duplicate of any signal would appear in the output before it.
     send(&run, libc::SIGUSR2);
-    wanted += "got USR2\n";
-    run.finish().stdout(wanted).expect_status(0);
+    expected += "got USR2\n";
+    run.finish().stdout(expected).expect_status(0);
 }
 
 #[test]
 fn a_forwarded_signal_reaches_the_jobs_whole_group() {
     let server = Server::start();
-    // The subshell resets the outer trap, which must be there before anything is ready.
+    // Set the outer trap first, so that both traps exist when the subshell prints "ready".
     let script = "exec 2>/dev/null; trap 'echo outer; wait; exit 0' TERM; \
                   (trap 'echo inner; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & \
                   while :; do sleep 0.02; done";
@@ -91,12 +91,12 @@ fn a_stopped_job_is_continued_so_that_it_can_end() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// tiian/flom#15: a renewer outlived its holder, and the lock never became free.
+/// A renewer that outlives its holder would keep the lock forever (tiian/flom#15).
 #[test]
 fn nothing_that_extends_the_lock_outlives_a_killed_wrapper() {
     let server = Server::start();
     let run = holding(&server, &["--ttl", "1s"]);
     run.signal(SIGKILL);
-    // Twice the lease and the noise of a busy machine.
-    wait_until("the lease runs out", Duration::from_secs(5), || !server.redis.exists(KEY));
+    // Twice the lease, plus a margin for a busy machine.
+    wait_until("the lock is free", Duration::from_secs(5), || !server.redis.exists(KEY));
 }

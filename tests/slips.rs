@@ -1,15 +1,15 @@
-//! Command lines that are not quite right: nothing else is run, and a line says what would work.
+//! Common mistakes on the command line: no unintended command runs, and a hint shows the correct form.
 
 use crate::support::jobs::{KEY, sh, write_executable};
 use crate::support::{Nest, Outcome, Run, Server};
 
-fn typed(words: &[&str]) -> Outcome {
-    Run::without_url(words).env("REDLOCK_RUN_URL", "/no/such/socket").finish()
+fn run_without_redis(args: &[&str]) -> Outcome {
+    Run::without_url(args).env("REDLOCK_RUN_URL", "/no/such/socket").finish()
 }
 
-/// `-h` printed the help and ended with 0, so a deployment was missing and nobody was told.
+/// If `-h HOST` printed the help and exited with 0, a deployment would be skipped unnoticed.
 #[test]
-fn the_options_of_redis_cli_are_answered_with_ours() {
+fn redis_cli_options_get_a_hint_with_the_equivalent_option() {
     for line in [
         &["-h", "redis1", "-p", "6379", "--key", KEY, "--", "./deploy.sh"][..],
         &["--key", KEY, "-h", "redis1", "./deploy.sh"],
@@ -21,58 +21,58 @@ fn the_options_of_redis_cli_are_answered_with_ours() {
         &["status", "-p", "6379"],
         &["status", "-h", "redis1", KEY],
     ] {
-        typed(line).stderr_contains("did you mean --url HOST:PORT?").expect_status(64);
+        run_without_redis(line).stderr_contains("did you mean --url HOST:PORT?").expect_status(64);
     }
     for line in [
         &["-a", "S3cret", "--key", KEY, "./deploy.sh"][..],
         &["-aS3cret", "--key", KEY, "./deploy.sh"],
         &["--pass=S3cret", "--key", KEY, "./deploy.sh"],
     ] {
-        let outcome = typed(line);
+        let outcome = run_without_redis(line);
         outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");
         outcome.stderr_contains("did you mean --password-file FILE?").expect_status(64);
     }
-    for asks_for_help in
+    for line in
         [&["-h"][..], &["--key", KEY, "-h"], &["-v", "--help"], &["status", "-h"], &["status", "-h", KEY]]
     {
-        typed(asks_for_help).stdout_contains("Usage: redlock-run").expect_status(0);
+        run_without_redis(line).stdout_contains("Usage: redlock-run").expect_status(0);
     }
 }
 
 #[test]
-fn help_is_a_word_too() {
-    typed(&["help"]).stdout_contains("Usage: redlock-run [OPTIONS]").expect_status(0);
-    typed(&["help", "status"]).stdout_contains("Usage: redlock-run status").expect_status(0);
-    typed(&["-h", "status"]).stdout_contains("Usage: redlock-run status").expect_status(0);
+fn help_also_works_as_a_verb() {
+    run_without_redis(&["help"]).stdout_contains("Usage: redlock-run [OPTIONS]").expect_status(0);
+    run_without_redis(&["help", "status"]).stdout_contains("Usage: redlock-run status").expect_status(0);
+    run_without_redis(&["-h", "status"]).stdout_contains("Usage: redlock-run status").expect_status(0);
 }
 
 #[test]
-fn a_lock_may_be_named_as_in_a_run_wherever_a_verb_takes_one() {
+fn verbs_also_accept_the_key_as_an_option() {
     let server = Server::start();
     let token = Run::on(&server, ["acquire", "--key", KEY, "--ttl", "1m"]).finish();
     let text = token.stdout_text();
     token.any_output().expect_status(0);
-    for words in [&["status", "-k", KEY][..], &["status", "--key=job"], &["status", "--lock", KEY]] {
-        Run::on(&server, words).finish().stdout_contains("job\theld ").expect_status(0);
+    for args in [&["status", "-k", KEY][..], &["status", "--key=job"], &["status", "--lock", KEY]] {
+        Run::on(&server, args).finish().stdout_contains("job\theld ").expect_status(0);
     }
     Run::on(&server, ["release", "--token", text.trim(), "-k", KEY]).finish().expect_status(0);
     Run::on(&server, ["--lock", KEY, "--", "echo", "ran"]).finish().stdout("ran\n").expect_status(0);
 }
 
 #[test]
-fn options_may_stand_before_a_verb() {
+fn options_may_precede_a_verb() {
     let server = Server::start();
     let url = server.url();
-    typed(&["-u", &url, "status", KEY]).stdout("job\tfree\t-\n").expect_status(1);
-    typed(&["--url", &url, "--ttl", "1m", "acquire", KEY]).any_output().expect_status(0);
-    // With a lock it is a command, as it always was.
-    typed(&["-u", &url, "-k", "other", "status"])
+    run_without_redis(&["-u", &url, "status", KEY]).stdout("job\tfree\t-\n").expect_status(1);
+    run_without_redis(&["--url", &url, "--ttl", "1m", "acquire", KEY]).any_output().expect_status(0);
+    // After `--key`, a verb's name is taken as the command to run.
+    run_without_redis(&["-u", &url, "-k", "other", "status"])
         .stderr_contains("'status': command not found")
         .expect_status(127);
 }
 
 #[test]
-fn what_flock_and_timeout_would_take_is_answered_with_the_line_that_works() {
+fn flock_and_timeout_style_arguments_get_a_hint_with_the_correct_form() {
     for (line, hint) in [
         (&["nightly", "--", "backup", "--pass=S3cret"][..], "redlock-run --key nightly -- backup …"),
         (&["acquire", KEY], "redlock-run acquire --ttl <TIME> <KEY>"),
@@ -80,15 +80,15 @@ fn what_flock_and_timeout_would_take_is_answered_with_the_line_that_works() {
         (&["--max-time=2h", "--key", KEY, "backup"], "-- timeout 2h COMMAND"),
         (&["--ttl", "48h", "--key", KEY, "backup"], "-- timeout 48h COMMAND"),
     ] {
-        let outcome = typed(line);
+        let outcome = run_without_redis(line);
         outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");
         outcome.stderr_contains(hint).expect_status(64);
     }
 }
 
-/// The shell takes `NAME=VALUE` in front of a command; execve(2) takes it for the command.
+/// A shell treats a leading `NAME=VALUE` as an assignment; execve(2) treats it as the program's name.
 #[test]
-fn a_variable_in_front_of_the_command_is_answered_with_env() {
+fn an_assignment_before_the_command_gets_a_hint_to_use_env() {
     let server = Server::start();
     let outcome = Run::on(&server, ["--key", KEY, "--", "DB_PASSWORD=S3cret", "rake"]).finish();
     outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");
@@ -98,18 +98,18 @@ fn a_variable_in_front_of_the_command_is_answered_with_env() {
         .expect_status(127);
 }
 
-/// cron ends the command at a `%`, and gives the rest to it as standard input.
 #[test]
-fn a_value_with_a_space_that_lacks_its_quotes_is_answered_with_them() {
-    let words = ["--key", "night", "ly", "--", "true"];
-    typed(&words)
+fn an_unquoted_value_with_a_space_gets_a_hint_to_quote_it() {
+    let args = ["--key", "night", "ly", "--", "true"];
+    run_without_redis(&args)
         .stderr_contains("'ly': command not found")
         .stderr_contains("--key 'my job'")
         .expect_status(127);
 }
 
+/// cron cuts the command at a `%`, and passes the rest as standard input.
 #[test]
-fn a_line_that_cron_has_cut_at_a_percent_sign_is_answered_with_a_backslash() {
+fn a_line_that_cron_cut_at_a_percent_sign_gets_a_hint_to_escape_it() {
     for line in [&["--key", KEY, "--note", "100"][..], &["--note", "100"]] {
         let outcome = Run::without_url(line)
             .env("REDLOCK_RUN_URL", "/no/such/socket")
@@ -120,7 +120,7 @@ fn a_line_that_cron_has_cut_at_a_percent_sign_is_answered_with_a_backslash() {
 }
 
 #[test]
-fn a_file_that_the_mount_forbids_to_execute_is_answered_with_the_mount() {
+fn a_command_on_a_noexec_mount_gets_a_hint_that_names_the_mount() {
     let server = Server::start();
     let nest = Nest::new();
     let dir = nest.dir().join("mounted");
@@ -139,17 +139,17 @@ fn a_file_that_the_mount_forbids_to_execute_is_answered_with_the_mount() {
         .stderr_contains("'mounted/job': cannot be executed: ")
         .stderr_contains(&format!("hint: {} is mounted with noexec", dir.display()))
         .expect_status(126);
-    // Without execute permission it is not the mount's fault.
+    // A missing execute permission gets a different hint.
     write_executable(&nest.dir().join("job"), "#!/bin/sh\n", 0o644);
     let outcome = Run::on(&server, ["--key", KEY, "./job"]).in_dir(nest.dir()).finish();
     outcome.stderr_contains("(chmod +x)").expect_status(126);
 }
 
-/// As Azure's portal shows it, for a library of .NET.
+/// The format that the Azure portal shows for .NET clients.
 #[test]
-fn a_connection_string_is_answered_with_an_address() {
+fn a_connection_string_gets_a_hint_with_the_url_form() {
     let azure = "contoso.redis.cache.windows.net:6380,password=S3cret=,ssl=True,abortConnect=False";
-    let outcome = typed(&["--url", azure, "--key", KEY, "true"]);
+    let outcome = run_without_redis(&["--url", azure, "--key", KEY, "true"]);
     outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");
     outcome.stderr_contains("hint: write it as rediss://:PASSWORD@HOST:6380").expect_status(64);
     let server = Server::start();

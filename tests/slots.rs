@@ -9,8 +9,9 @@ use crate::support::jobs::{KEY, sh};
 use crate::support::wait::SOON;
 use crate::support::{Nest, Run, Running, Server, trials, wait_until};
 
-/// Takes one of the places `1` to `9`, in which nobody else may be; the kernel gives it back, whatever happens.
-const COUNTED: &str = r#"
+/// Counts concurrent jobs: locks the first free file of `1` to `9`, and appends its number to `seen`. The kernel
+/// releases that lock even if the job is killed.
+const COUNTS_JOBS: &str = r#"
 for place in 1 2 3 4 5 6 7 8 9; do
     exec 9>"$place"
     flock -n 9 && break
@@ -22,13 +23,13 @@ sleep 0.1"$(($$ % 10))"
 "#;
 
 #[test]
-fn there_are_never_more_runs_at_once_than_slots_also_when_holders_are_killed() {
+fn concurrent_runs_never_exceed_the_slots_even_if_holders_are_killed() {
     let server = Server::start();
     let nest = Nest::new();
     let runs = trials(60) as usize / 12;
     let work = |worker: usize| {
         for number in 0..runs {
-            let mut run = sh(&server, &["--slots", "3"], COUNTED).in_dir(nest.dir()).spawn();
+            let mut run = sh(&server, &["--slots", "3"], COUNTS_JOBS).in_dir(nest.dir()).spawn();
             if (number * 12 + worker) % 10 == 3 {
                 thread::sleep(Duration::from_millis(30));
                 run.signal(SIGKILL);
@@ -41,7 +42,7 @@ fn there_are_never_more_runs_at_once_than_slots_also_when_holders_are_killed() {
     thread::scope(|scope| (0..12).for_each(|worker| drop(scope.spawn(move || work(worker)))));
     let seen = nest.read("seen");
     assert!(seen.lines().all(|place| ["1", "2", "3"].contains(&place)), "{seen}");
-    assert!(seen.lines().any(|place| place == "3"), "three at once: {seen}");
+    assert!(seen.lines().any(|place| place == "3"), "three jobs never ran at once: {seen}");
     let slots = nest.read("slots");
     assert!(["1", "2", "3"].iter().all(|slot| slots.lines().any(|seen| seen == *slot)), "{slots}");
 }
@@ -50,23 +51,23 @@ fn there_are_never_more_runs_at_once_than_slots_also_when_holders_are_killed() {
 fn a_waiter_takes_whichever_slot_is_free_first() {
     for freed in 0..2 {
         let server = Server::start();
-        let both = ["--slots", "2"];
+        let two_slots = ["--slots", "2"];
         let script = "echo $$; exec sleep 600";
-        let mut holders: Vec<Running> = (0..2).map(|_| sh(&server, &both, script).spawn()).collect();
+        let mut holders: Vec<Running> = (0..2).map(|_| sh(&server, &two_slots, script).spawn()).collect();
         for holder in &mut holders {
             holder.job();
         }
         sh(&server, &["-n", "--slots", "2"], "true").finish().any_output().expect_status(75);
-        let mut waiter = sh(&server, &both, "echo mine").spawn();
-        wait_until("it waits", SOON, || server.waiters() == 1);
+        let mut waiter = sh(&server, &two_slots, "echo mine").spawn();
+        wait_until("the waiter is blocked", SOON, || server.waiters() == 1);
         holders[freed].signal(nix::sys::signal::Signal::SIGTERM);
         waiter.finish().stdout("mine\n").expect_status(0);
     }
 }
 
-/// It would wait for its own caller, if that has the only slot that it asks for.
+/// Otherwise it could deadlock, waiting for the slot that the outer run holds.
 #[test]
-fn a_run_inside_shares_its_callers_slot() {
+fn a_nested_run_shares_the_outer_runs_slot() {
     let server = Server::start();
     let inner =
         "redlock-run -n --slots 3 --key job -- sh -c 'echo $REDLOCK_RUN_SLOT'; echo $REDLOCK_RUN_SLOT";
@@ -81,7 +82,7 @@ fn a_run_inside_shares_its_callers_slot() {
 }
 
 #[test]
-fn status_looks_at_all_slots_that_it_is_told_of() {
+fn status_with_slots_checks_every_slot() {
     let server = Server::start();
     let slots = ["--slots", "3"];
     let mut run = sh(&server, &slots, "echo $$; exec sleep 600").env("REDLOCK_RUN_SLOT", "3").spawn();
@@ -95,10 +96,10 @@ fn status_looks_at_all_slots_that_it_is_told_of() {
 }
 
 #[test]
-fn a_number_of_slots_is_from_1_to_1000() {
+fn a_slot_count_outside_1_to_1000_exits_64() {
     let server = Server::start();
     for number in ["0", "1001", "-1", "many"] {
-        let given = format!("--slots={number}");
-        sh(&server, &[&given], "true").finish().stderr_contains("1 to 1000").expect_status(64);
+        let option = format!("--slots={number}");
+        sh(&server, &[&option], "true").finish().stderr_contains("1 to 1000").expect_status(64);
     }
 }

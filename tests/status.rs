@@ -1,4 +1,4 @@
-//! `redlock-run status`: who holds what, for people and for scripts.
+//! `redlock-run status`: holders and past runs, as text and as JSON.
 
 use std::time::Instant;
 
@@ -38,21 +38,21 @@ fn a_free_lock_exits_1_and_shows_how_its_last_run_ended() {
     ] {
         let _ = sh(&server, &[], script).finish();
         let outcome = status(&server, &[KEY]);
-        outcome.check(outcome.stdout_text().starts_with("job\tfree\t"), "free");
+        outcome.check(outcome.stdout_text().starts_with("job\tfree\t"), "a free lock");
         outcome.stdout_contains(shown).expect_status(1);
     }
 }
 
-/// Else yesterday's "ok" would stand after a night whose run died.
+/// Otherwise status would still show the previous run's "ok".
 #[test]
-fn a_run_that_was_killed_or_lost_its_lock_is_remembered_as_that() {
+fn a_killed_run_and_a_lost_lock_are_shown_as_the_last_result() {
     let server = Server::start();
     sh(&server, &[], "true").finish().expect_status(0);
     let mut run = holding(&server, &[]);
     run.signal(SIGKILL);
     let _ = run.finish();
     let last = || status(&server, &[KEY]).stdout_text();
-    wait_until("its guard has told", SOON, || last().contains("redlock-run was killed, today "));
+    wait_until("the guard has recorded the kill", SOON, || last().contains("redlock-run was killed, today "));
     let mut run = holding(&server, &["--ttl", "2s"]);
     server.redis.tell(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
@@ -66,13 +66,13 @@ fn several_keys_exit_0_only_when_all_are_held() {
     server.redis.tell(&["SET", "theirs", "foreign", "PX", "60000"]);
     status(&server, &[KEY, "theirs"]).stdout_contains("theirs\theld by another tool\t").expect_status(0);
     let outcome = status(&server, &[KEY, "nobodys"]);
-    outcome.check(outcome.stdout_text().lines().count() == 2, "a line for each");
+    outcome.check(outcome.stdout_text().lines().count() == 2, "one line per key");
     outcome.stdout_contains("nobodys\tfree\t").expect_status(1);
 }
 
-/// A lock that somebody else's list stands in the way of is not held.
+/// Another application's list at the key does not count as a held lock.
 #[test]
-fn a_key_that_holds_something_else_is_76() {
+fn a_key_of_another_type_exits_76() {
     let server = Server::start();
     server.redis.tell(&["RPUSH", KEY, "a task"]);
     status(&server, &[KEY, "nobodys"]).stdout_contains("job\tholds a list\t").expect_status(76);
@@ -81,7 +81,7 @@ fn a_key_that_holds_something_else_is_76() {
 #[test]
 fn all_locks_are_found_among_many_other_keys() {
     let server = Server::start();
-    // In parts: on a busy machine one script for all of them outlasts the client's timeout.
+    // In batches: on a busy machine one script for all of them outlasts the client's timeout.
     let keys = "for number = 1, 1000 do redis.call('SET', ARGV[1] .. number .. ARGV[2], number) end";
     (0..100).for_each(|part| server.redis.tell(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
     server.redis.tell(&["EVAL", keys, "0", "lock-", ":fence"]);
@@ -89,11 +89,11 @@ fn all_locks_are_found_among_many_other_keys() {
     let before = Instant::now();
     let outcome = status(&server, &[]);
     println!("1,000 locks among 100,000 keys are listed in {:?}", before.elapsed());
-    outcome.check(outcome.stdout_text().lines().count() == 1001, "all");
+    outcome.check(outcome.stdout_text().lines().count() == 1001, "one line per lock");
     outcome.stdout_contains("job\theld ").stdout_contains("lock-1000\tfree\t").expect_status(0);
-    let some = status(&server, &["lock-99?"]);
-    some.check(some.stdout_text().lines().count() == 10, "some");
-    some.any_output().expect_status(0);
+    let matching = status(&server, &["lock-99?"]);
+    matching.check(matching.stdout_text().lines().count() == 10, "one line per matching lock");
+    matching.any_output().expect_status(0);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_thousand_locks_with_the_longest_names_are_listed() {
         "for number = 1001, 2000 do redis.call('SET', ('x'):rep(1020) .. number .. ':fence', number) end";
     server.redis.tell(&["EVAL", keys, "0"]);
     let outcome = status(&server, &[]);
-    outcome.check(outcome.stdout_text().lines().count() == 1000, "all");
+    outcome.check(outcome.stdout_text().lines().count() == 1000, "one line per lock");
     outcome.any_output().expect_status(0);
 }
 
@@ -117,7 +117,7 @@ fn a_free_lock_with_a_question_mark_in_its_name_exits_1() {
 }
 
 #[test]
-fn long_names_hide_neither_when_nor_where_a_job_last_ran() {
+fn a_long_key_is_shortened_so_that_the_last_runs_time_and_host_fit() {
     let server = Server::start();
     let key = format!("production:{}:nightly-backup", "customer-database-".repeat(4));
     Run::on(&server, ["--key", &key, "true"]).finish().expect_status(0);
@@ -134,7 +134,7 @@ fn long_names_hide_neither_when_nor_where_a_job_last_ran() {
 }
 
 #[test]
-fn on_a_terminal_no_line_is_longer_than_it_is_wide() {
+fn lines_fit_the_width_of_the_terminal() {
     let server = Server::start();
     let _run = holding(&server, &["--note", &"a long story ".repeat(10)]);
     let mut bash = Bash::start(&server);
@@ -148,7 +148,7 @@ fn on_a_terminal_no_line_is_longer_than_it_is_wide() {
 }
 
 #[test]
-fn a_watch_shows_it_again_until_it_is_interrupted() {
+fn watch_refreshes_until_it_is_interrupted() {
     let server = Server::start();
     let mut watch = Run::on(&server, ["status", "--watch", KEY]).spawn();
     watch.wait_for_stdout("free");
@@ -175,9 +175,9 @@ fn json_is_one_object_per_key() {
     assert_ne!(objects[0]["state"], objects[1]["state"]);
 }
 
-/// jq's `fromdate` and strptime(3) take no fractions of a second.
+/// jq's `fromdate` and strptime(3) do not accept fractional seconds.
 #[test]
-fn times_in_json_are_whole_seconds_and_lengths_have_members_of_their_own() {
+fn json_has_timestamps_in_whole_seconds_and_durations_in_milliseconds() {
     let server = Server::start();
     sh(&server, &[], "sleep 0.1").finish().expect_status(0);
     let _run = holding(&server, &[]);
@@ -190,9 +190,9 @@ fn times_in_json_are_whole_seconds_and_lengths_have_members_of_their_own() {
     assert!(shown["last_run"]["took_ms"].as_u64() >= Some(100), "{shown}");
 }
 
-/// Those of today stand beside those that a release has given it.
+/// `since` duplicates `started_at`, for compatibility with released versions.
 #[test]
-fn json_tells_how_the_last_run_ended_and_when_the_last_success_was() {
+fn json_reports_the_last_result_and_the_time_of_the_last_success() {
     let server = Server::start();
     let shown = || -> Value {
         serde_json::from_str(&status(&server, &["--json", KEY]).stdout_text()).expect("an object")
@@ -228,7 +228,7 @@ fn the_history_has_a_line_for_each_run_the_newest_first() {
     assert!(runs.iter().all(|run| run["key"] == KEY && run["took_ms"].is_u64()), "{json}");
 }
 
-/// Each of them has seen a part.
+/// Each node is down during one run, so none has the whole history.
 #[test]
 fn on_several_nodes_the_history_has_each_run_once() {
     let mut nodes: Vec<Server> = (0..3).map(|_| Server::start_on_port(&["--appendonly", "yes"])).collect();
@@ -240,11 +240,11 @@ fn on_several_nodes_the_history_has_each_run_once() {
         node.start_again();
     }
     let text = run(&["status", "--history", KEY]).stdout_text();
-    let ends: Vec<_> = text.lines().filter_map(|line| line.split('\t').next()).collect();
-    assert_eq!(ends, ["exit 3", "exit 2", "exit 1"]);
+    let results: Vec<_> = text.lines().filter_map(|line| line.split('\t').next()).collect();
+    assert_eq!(results, ["exit 3", "exit 2", "exit 1"]);
 }
 
-/// It said "free", and of a run in another slot nothing.
+/// Showing only the first slot would report "free" and hide a run in another slot.
 #[test]
 fn a_lock_with_slots_is_shown_with_all_of_them() {
     let server = Server::start();
@@ -298,25 +298,25 @@ fn text_of_another_tool_is_escaped() {
     }
 }
 
-/// Whatever has written it: status ended as by a bug.
+/// Any client can write such values to Redis.
 #[test]
-fn times_that_cannot_be_are_no_reason_to_say_nothing() {
+fn out_of_range_timestamps_do_not_crash_status() {
     let server = Server::start();
-    let (most, holder) = (u64::MAX, r#""holder":"a@b","pid":7,"program":"x","since":"""#);
-    let record = format!(r#"{{"fencing":1,"ended":{most},"status":3,{holder},"succeeded":{most}}}"#);
-    let mark =
-        format!(r#"{{"tick":{most},"command":1,{holder},"period":{most},"pauses":[[{most},{most}]]}}"#);
+    let (max, holder) = (u64::MAX, r#""holder":"a@b","pid":7,"program":"x","since":"""#);
+    let record = format!(r#"{{"fencing":1,"ended":{max},"status":3,{holder},"succeeded":{max}}}"#);
+    let tick_record =
+        format!(r#"{{"tick":{max},"command":1,{holder},"period":{max},"pauses":[[{max},{max}]]}}"#);
     server.redis.tell(&["SET", "job:last", &record]);
-    server.redis.tell(&["SET", "job:tick", &mark]);
+    server.redis.tell(&["SET", "job:tick", &tick_record]);
     for args in [&[KEY][..], &["--json", KEY], &["--history"], &["--overdue"], &["--metrics"]] {
         let outcome = status(&server, args);
-        outcome.check(outcome.code() < Some(2), "an answer");
-        outcome.check(outcome.stderr.is_empty(), "no word");
+        outcome.check(outcome.code() < Some(2), "exit status 0 or 1");
+        outcome.check(outcome.stderr.is_empty(), "an empty stderr");
     }
 }
 
 #[test]
-fn without_redis_it_is_69_and_not_free() {
+fn an_unreachable_redis_exits_69_instead_of_reporting_free() {
     Run::without_url(["status", KEY])
         .env("REDLOCK_RUN_URL", "unix:///no/such/socket")
         .finish()

@@ -1,4 +1,4 @@
-//! `redlock-run stop`: the job ends, wherever it runs.
+//! `redlock-run stop`: ending a job from any host.
 
 use std::time::{Duration, Instant};
 
@@ -12,18 +12,18 @@ fn stop(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, [&["stop"], args].concat()).finish()
 }
 
-/// Waits until this run listens for changes of its lock.
-fn until_it_hears(server: &Server) {
-    wait_until("it hears of changes", SOON, || {
+/// Waits until the holder has enabled client tracking, so that Redis notifies it when its lock changes.
+fn wait_for_tracking(server: &Server) {
+    wait_until("client tracking is enabled", SOON, || {
         server.redis.query::<String>(&["INFO", "clients"]).contains("tracking_clients:1")
     });
 }
 
 #[test]
-fn the_job_gets_term_at_once_and_all_sides_say_so() {
+fn the_job_gets_term_at_once_and_both_stop_and_the_run_report_it() {
     let server = Server::start();
     let mut run = holding(&server, &["--note", "it says \",\"stop\":true,"]);
-    until_it_hears(&server);
+    wait_for_tracking(&server);
     let began = Instant::now();
     let outcome = stop(&server, &[KEY]);
     // The next renewal is 8 s away.
@@ -38,10 +38,10 @@ fn the_job_gets_term_at_once_and_all_sides_say_so() {
 }
 
 #[test]
-fn the_job_gets_the_signal_that_was_chosen_for_it_and_once() {
+fn the_job_gets_its_configured_signal_exactly_once() {
     let server = Server::start();
-    let counts = "trap 'echo int' INT; echo $$; while [ ! -e done ]; do sleep 0.02; done";
-    let mut run = sh(&server, &["--signal", "INT", "--ttl", "3s"], counts).in_dir(server.dir()).spawn();
+    let logs_signals = "trap 'echo int' INT; echo $$; while [ ! -e done ]; do sleep 0.02; done";
+    let mut run = sh(&server, &["--signal", "INT", "--ttl", "3s"], logs_signals).in_dir(server.dir()).spawn();
     run.job();
     stop(&server, &["-w", "4s", KEY]).stderr_contains("it still runs after ").expect_status(75);
     std::fs::write(server.dir().join("done"), "").expect("a file");
@@ -50,14 +50,14 @@ fn the_job_gets_the_signal_that_was_chosen_for_it_and_once() {
     outcome.any_output().expect_status(0);
 }
 
-/// Else the next run would begin beside what is left of this one.
+/// Otherwise the next run would overlap with this job's remaining processes.
 #[test]
 fn the_lock_stays_until_all_of_the_jobs_group_has_ended() {
     let server = Server::start();
     let script = "(trap '' TERM; touch there; sleep 1.5; touch late) & trap 'exit 0' TERM; echo $$; wait";
     let mut run = sh(&server, &["--ttl", "3s"], script).in_dir(server.dir()).spawn();
     run.job();
-    wait_until("both run", SOON, || server.dir().join("there").exists());
+    wait_until("the subshell has started", SOON, || server.dir().join("there").exists());
     stop(&server, &[KEY]).stderr_contains("it ended after").expect_status(0);
     assert!(server.dir().join("late").exists());
     run.finish().any_output().expect_status(0);
@@ -73,7 +73,7 @@ fn a_tick_whose_run_was_stopped_is_done() {
 }
 
 #[test]
-fn a_stopped_process_ends_as_well() {
+fn a_job_suspended_by_sigstop_is_ended_too() {
     let server = Server::start();
     let mut run = holding(&server, &["--ttl", "3s"]);
     run.job().signal(SIGSTOP);
@@ -82,28 +82,28 @@ fn a_stopped_process_ends_as_well() {
 }
 
 #[test]
-fn of_runs_inside_each_other_every_job_gets_the_signal_once() {
+fn nested_runs_do_not_duplicate_the_signal() {
     let server = Server::start();
-    let counts =
+    let logs_signals =
         "trap 'echo term >>terms' TERM; echo $$; while [ ! -e terms ]; do sleep 0.02; done; sleep 0.3";
-    let inner = format!("redlock-run --key {KEY} --ttl 3s -- sh -c \"{}\"", counts.replace('$', "\\$"));
+    let inner = format!("redlock-run --key {KEY} --ttl 3s -- sh -c \"{}\"", logs_signals.replace('$', "\\$"));
     let script = format!("trap 'echo outer >>outer' TERM; {inner}");
     let mut run = sh(&server, &["--ttl", "3s"], &script).in_dir(server.dir()).spawn();
     run.job();
     stop(&server, &[KEY]).any_output().expect_status(0);
     let _ = run.finish();
-    let heard = |name: &str| std::fs::read_to_string(server.dir().join(name)).unwrap_or_default();
-    assert_eq!(heard("outer"), "outer\n");
-    assert!(heard("terms").len() <= "term\n".len(), "{}", heard("terms"));
+    let log = |name: &str| std::fs::read_to_string(server.dir().join(name)).unwrap_or_default();
+    assert_eq!(log("outer"), "outer\n");
+    assert!(log("terms").len() <= "term\n".len(), "{}", log("terms"));
 }
 
 #[test]
-fn the_run_of_a_further_slot_has_a_name_of_its_own() {
+fn a_run_in_another_slot_is_stopped_by_that_slots_key() {
     let server = Server::start();
     let slots = ["--slots", "2", "--ttl", "3s"];
     let mut runs: Vec<Running> = (0..2).map(|_| holding(&server, &slots)).collect();
     stop(&server, &["job:slot:2"]).any_output().expect_status(0);
-    wait_until("one has ended", SOON, || runs.iter_mut().any(|run| run.status().is_some()));
+    wait_until("one run has exited", SOON, || runs.iter_mut().any(|run| run.status().is_some()));
     assert!(server.redis.exists(KEY) && !server.redis.exists("job:slot:2"));
     assert!(runs.iter_mut().any(|run| run.status().is_none()));
     assert!(runs.iter().any(|run| run.stderr_so_far().contains("redlock-run stop 'job:slot:2'")));
@@ -134,7 +134,7 @@ fn a_refused_request_is_not_reported_as_sent() {
 }
 
 #[test]
-fn where_no_job_holds_the_lock_the_status_says_so() {
+fn stop_fails_with_the_reason_if_no_job_holds_the_lock() {
     let server = Server::start();
     stop(&server, &[KEY]).stderr_contains("lock 'job' is free").expect_status(1);
     stop(&server, &["j*"]).stderr_contains("not a pattern").expect_status(64);
@@ -149,17 +149,19 @@ fn where_no_job_holds_the_lock_the_status_says_so() {
 }
 
 #[test]
-fn a_holder_that_died_is_told_as_such_and_who_waits_can_leave() {
+fn stop_can_be_interrupted_and_reports_a_killed_holder() {
     let server = Server::start();
     let mut run = sh(&server, &["--ttl", "3s"], IGNORES_TERM).spawn();
     run.job();
-    let mut asks = Run::on(&server, ["stop", KEY]).spawn();
-    wait_until("the job was asked", SOON, || run.stderr_so_far().contains("redlock-run stop"));
-    asks.signal(SIGINT);
-    asks.finish().stderr_contains("to end\n").expect_signal(SIGINT);
-    let mut asks = Run::on(&server, ["stop", KEY]).spawn();
-    wait_until("it was asked", SOON, || asks.stderr_so_far().contains("to end"));
+    let mut stopper = Run::on(&server, ["stop", KEY]).spawn();
+    wait_until("the holder has received the request", SOON, || {
+        run.stderr_so_far().contains("redlock-run stop")
+    });
+    stopper.signal(SIGINT);
+    stopper.finish().stderr_contains("to end\n").expect_signal(SIGINT);
+    let mut stopper = Run::on(&server, ["stop", KEY]).spawn();
+    wait_until("the second request is sent", SOON, || stopper.stderr_so_far().contains("to end"));
     run.signal(SIGKILL);
-    asks.finish().stderr_contains(": redlock-run was killed\n").expect_status(0);
+    stopper.finish().stderr_contains(": redlock-run was killed\n").expect_status(0);
     run.finish().any_output().expect_signal(SIGKILL);
 }

@@ -1,5 +1,5 @@
-//! What a release has stored in Redis is read by every later one. `scripts/stored` has made the values, with the released
-//! programs.
+//! The program reads what every released version stores in Redis. `scripts/stored` generates the fixtures from the
+//! released programs.
 
 use std::time::{Duration, Instant};
 
@@ -22,86 +22,86 @@ fn stored(name: &str) -> Vec<(&'static str, &'static str)> {
     found
 }
 
-/// A server with a lock that a release holds.
-fn held(value: &str) -> Server {
+fn server_with_lock(value: &str) -> Server {
     let server = Server::start();
     server.redis.tell(&["SET", KEY, value, "PX", "600000"]);
     server
 }
 
-fn verb(server: &Server, args: &[&str]) -> Outcome {
+fn run_verb(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, args).finish()
 }
 
-/// What `status --json` says of the lock.
-fn shown(server: &Server, key: &str) -> Value {
-    serde_json::from_str(&verb(server, &["status", "--json", key]).stdout_text()).expect("an object")
+fn status_json(server: &Server, key: &str) -> Value {
+    serde_json::from_str(&run_verb(server, &["status", "--json", key]).stdout_text()).expect("an object")
 }
 
 #[test]
-fn a_lock_of_any_release_is_shown_waited_for_and_released() {
+fn a_lock_of_an_older_version_can_be_shown_waited_for_and_released() {
     for (_, value) in ["held", "note", "nested"].map(stored).concat() {
-        let server = held(value);
-        let (shown, stored) = (shown(&server, KEY), serde_json::from_str::<Value>(value).expect("JSON"));
+        let server = server_with_lock(value);
+        let (shown, stored) =
+            (status_json(&server, KEY), serde_json::from_str::<Value>(value).expect("JSON"));
         for member in ["holder", "pid", "program", "note"] {
             assert_eq!(shown[member], stored[member], "{value}");
         }
-        // But for what was below a second.
-        let second = |json: &Value| json["since"].as_str().expect("a time")[..19].to_owned();
-        assert_eq!(second(&shown), second(&stored));
+        let whole_seconds = |json: &Value| json["since"].as_str().expect("a time")[..19].to_owned();
+        assert_eq!(whole_seconds(&shown), whole_seconds(&stored));
         assert!(shown["held_for_ms"].is_u64(), "{shown}");
         sh(&server, &["-n"], "true").finish().stderr_contains("held by root@").expect_status(75);
 
         let mut waiter = sh(&server, &["-q"], "echo mine").spawn();
-        wait_until("it waits for the release", SOON, || server.waiters() > 0);
+        wait_until("the waiter is blocked", SOON, || server.waiters() > 0);
         let tokens = stored["token"].as_str().expect("a token").split(' ');
         for token in tokens {
-            verb(&server, &["release", "--token", token, KEY]).expect_status(0);
+            run_verb(&server, &["release", "--token", token, KEY]).expect_status(0);
         }
         waiter.finish().stdout("mine\n").expect_status(0);
 
-        verb(&held(value), &["release", "--force", KEY]).any_output().expect_status(0);
+        run_verb(&server_with_lock(value), &["release", "--force", KEY]).any_output().expect_status(0);
     }
 }
 
 #[test]
-fn a_slot_of_any_release_is_taken() {
+fn a_slot_held_by_an_older_version_counts_as_held() {
     for (key, value) in stored("slot") {
-        let server = held(stored("held")[0].1);
+        let server = server_with_lock(stored("held")[0].1);
         sh(&server, &["-n", "--slots", "2"], "true").finish().expect_status(0);
         server.redis.tell(&["SET", key, value, "PX", "600000"]);
         sh(&server, &["-n", "--slots", "2", "-q"], "true").finish().expect_status(75);
-        verb(&server, &["status", "--slots", "2", KEY]).any_output().expect_status(0);
+        run_verb(&server, &["status", "--slots", "2", KEY]).any_output().expect_status(0);
         server.redis.tell(&["DEL", KEY]);
         server.redis.tell(&["DEL", "job:last"]);
-        verb(&server, &["status", KEY]).stdout_contains("job:slot:2\theld ").expect_status(1);
+        run_verb(&server, &["status", KEY]).stdout_contains("job:slot:2\theld ").expect_status(1);
     }
 }
 
 #[test]
-fn a_release_of_any_release_wakes_a_waiter() {
+fn a_wake_up_from_an_older_version_wakes_a_waiter() {
     let release = "redis.call('DEL', KEYS[1]) redis.call('RPUSH', KEYS[2], ARGV[1]) redis.call('PEXPIRE', KEYS[2], 1000)";
     for (key, value) in stored("wake") {
         let wakes = || {
-            let server = held(stored("held")[0].1);
+            let server = server_with_lock(stored("held")[0].1);
             let mut waiter = sh(&server, &["-q"], "true").spawn();
-            // All waits but the first last 750 ms at least, unless something wakes it.
-            wait_until("its second wait", SOON, || server.redis.calls("blpop") > 1 && server.waiters() > 0);
+            // Without a wake-up, every BLPOP after the first blocks for at least 750 ms.
+            wait_until("the waiter is in its second BLPOP", SOON, || {
+                server.redis.calls("blpop") > 1 && server.waiters() > 0
+            });
             let released = Instant::now();
             server.redis.tell(&["EVAL", release, "2", KEY, key, value]);
             waiter.finish().expect_status(0);
             released.elapsed() < Duration::from_millis(500)
         };
-        // A busy machine may be late.
+        // Up to five tries, since a busy machine can delay any one of them.
         assert!((0..5).any(|_| wakes()), "{key} {value}");
     }
 }
 
 #[test]
-fn fencing_goes_on_from_any_release() {
+fn fencing_tokens_continue_from_those_of_an_older_version() {
     for (key, value) in stored("fence") {
         let server = Server::start();
-        // Ahead of the server's clock, so that it has to be read.
+        // Ahead of the server's clock, so that the next token must come from the stored value.
         let last = value.parse::<u64>().expect("a number") * 2;
         server.redis.tell(&["SET", key, &last.to_string()]);
         let next = format!("{}\n", last + 1);
@@ -110,7 +110,7 @@ fn fencing_goes_on_from_any_release() {
 }
 
 #[test]
-fn how_a_run_of_any_release_ended_is_shown_and_then_replaced() {
+fn a_run_record_of_an_older_version_is_shown_and_then_replaced() {
     let endings = [
         ("ok", "ok, "),
         ("failed", "exit 3, "),
@@ -122,21 +122,24 @@ fn how_a_run_of_any_release_ended_is_shown_and_then_replaced() {
         for (key, value) in stored(case) {
             let server = Server::start();
             server.redis.tell(&["SET", key, value]);
-            verb(&server, &["status", KEY]).stdout_contains(&format!("job\tfree\t{text}")).expect_status(1);
-            let last = &shown(&server, KEY)["last_run"];
+            run_verb(&server, &["status", KEY])
+                .stdout_contains(&format!("job\tfree\t{text}"))
+                .expect_status(1);
+            let last = &status_json(&server, KEY)["last_run"];
             let stored: Value = serde_json::from_str(value).expect("JSON");
             for (member, value) in stored.as_object().expect("an object") {
                 assert!(member == "since" || last[member] == *value, "{member} of {last}");
             }
             sh(&server, &[], "exit 7").finish().expect_status(7);
-            verb(&server, &["status", KEY]).stdout_contains("\texit 7, ").expect_status(1);
+            run_verb(&server, &["status", KEY]).stdout_contains("\texit 7, ").expect_status(1);
         }
     }
 }
 
-/// The number of the command was computed by the release: another way to do that would take each line for another one.
+/// The record contains a hash of the command. If the hash function changed, the same command would look like a
+/// different one.
 #[test]
-fn a_tick_that_any_release_has_completed_is_done() {
+fn a_tick_completed_by_an_older_version_is_not_run_again() {
     for (key, value) in stored("tick") {
         let server = Server::start();
         let (before, rest) = value.split_once(',').expect("more members");

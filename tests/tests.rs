@@ -1,23 +1,23 @@
 //! The integration tests: one binary, one file per behaviour. Every test has a Redis of its own.
 //!
-//! `REDLOCK_TRIALS=50` repeats whatever is a trial 50 times instead of a few; `REDLOCK_RUNS` changes the thousand runs of
-//! `contention`, and `REDLOCK_FLEET` the hosts of `ticks`.
+//! `REDLOCK_TRIALS=50` runs each repeated test 50 times instead of its default. `REDLOCK_RUNS` sets the number of runs
+//! in `contention` (default: 1,000), and `REDLOCK_FLEET` configures the fleet in `ticks`.
 
-/// Private servers, faults, runs, terminals, conditions.
+/// Helpers: private servers, fault injection, runs, terminals, waiting for conditions.
 mod support;
 
-/// The harness itself: that it sees what it should, and can fail.
+/// Tests of the helpers, including that their assertions can fail.
 mod harness;
 
 // The lock.
 
-/// Taking a free lock.
+/// Acquiring a free lock.
 mod acquire;
-/// One at a time, under load.
+/// Mutual exclusion under load.
 mod contention;
-/// The job's death before the lease's end, in trials.
+/// The job is dead before its lease expires, in repeated trials.
 mod deadline;
-/// Numbers that only grow.
+/// Fencing tokens always increase.
 mod fencing;
 /// Runs, stops and pauses in random order.
 mod fleet;
@@ -25,68 +25,68 @@ mod fleet;
 mod foreign_keys;
 /// Other tools on the same key.
 mod interop;
-/// Losing it, by deletion, by another's value, for want of answers.
+/// Losing the lock: it is deleted or overwritten, or Redis stops replying.
 mod lease_loss;
-/// Losing it in any way, at random moments, while nobody looks.
+/// A lock lost at a random moment gives exit status 79, even if the job succeeds.
 mod losses;
-/// Attempts whose answers get lost.
+/// Attempts whose replies are lost.
 mod lost_replies;
 /// Runs inside a run of the same key.
 mod nested;
-/// Older deployments that step aside.
+/// `--newest`: skipping older deployments.
 mod newest;
-/// Hearing of its loss at once.
+/// Redis notifies a holder as soon as its lock is lost.
 mod notifications;
-/// Holding many at once, so that no job runs.
+/// Pausing jobs by acquiring many locks at once.
 mod pause;
-/// What stays in Redis of the last runs.
+/// The records of recent runs.
 mod records;
-/// Giving it back.
+/// Releasing the lock.
 mod release;
-/// Keeping it, unseen by the job.
+/// Renewing the lease without disturbing the job.
 mod renewal;
-/// What a run costs in requests.
+/// The number of round trips per run.
 mod round_trips;
-/// Which tick a run belongs to, in a simulated time.
+/// Which tick a run belongs to, in simulated time.
 mod schedules;
 /// A majority of independent servers.
 mod several_nodes;
-/// Several runs at once.
+/// `--slots`: several runs at once.
 mod slots;
-/// Ending the job that holds it.
+/// `stop`: ending the job that holds a lock.
 mod stop;
 /// Locks, records and ticks of earlier releases.
 mod stored;
 /// One run per tick of a crontab over many hosts.
 mod ticks;
-/// Waiting for a lock that another holds.
+/// Waiting for a held lock.
 mod wait;
 
 // The job.
 
 /// Runs as the first process of a container.
 mod containers;
-/// The order in which job, lease and run come to their ends.
+/// The order in which the job, the lease and the run end.
 mod endings;
-/// The job's own status, and ours.
+/// The exit statuses of the job and of redlock-run.
 mod exit_status;
-/// The whole tree is dead in time, whatever of ours is killed or stopped.
+/// All of the job's processes end in time, even if the wrapper or the guard is killed or stopped.
 mod guard;
-/// Signals while there is none yet.
+/// Signals before the job starts.
 mod interrupts;
-/// Jobs and systems out of the ordinary.
+/// Unusual jobs and systems.
 mod odd_jobs;
 /// Containers in which no thread can be started.
 mod old_docker;
-/// Signals that come at the worst moment.
+/// Signals that race with the job's start, its exit or the release.
 mod races;
-/// What a service manager tells its services.
+/// The pid variables of a service manager.
 mod services;
-/// Signals while there is a job.
+/// Signals while the job runs.
 mod signals;
 /// Job control, keys, prompts, modes: in a real terminal with a real shell.
 mod terminal;
-/// What the job could notice of us.
+/// The job cannot tell that it is wrapped.
 mod transparency;
 
 // The command line.
@@ -95,9 +95,9 @@ mod transparency;
 mod check;
 /// Arguments, durations, help.
 mod cli;
-/// The tabulator key, in real shells.
+/// Tab completion in real shells.
 mod completions;
-/// Runs that are told of no Redis.
+/// Runs without a configured Redis address.
 mod default_address;
 /// The commands of the documentation.
 mod documentation;
@@ -109,72 +109,72 @@ mod holds;
 mod host_names;
 /// What scripts rely on: options, verbs, variables, statuses, JSON.
 mod interface;
-/// A system that refuses descriptors, or room on the disk.
+/// Running out of descriptors, memory or disk space.
 mod limits;
 /// Checks and metrics.
 mod monitoring;
 /// What is printed and what is not.
 mod output;
-/// The released programs beside today's.
+/// Compatibility with released programs.
 mod releases;
 /// The settings file.
 mod settings;
-/// What somebody meant by a wrong command line.
+/// Hints for common mistakes on the command line.
 mod slips;
-/// Who holds what.
+/// `status`: holders and past runs.
 mod status;
 /// A stderr that is closed or full.
 mod stderr_trouble;
-/// Where the Redis is.
+/// The forms and precedence of Redis addresses.
 mod urls;
-/// What a text means, whatever editor or shell it went through.
+/// Quotes, white space and encodings in values.
 mod values;
 
 // The server's side.
 
-/// Missing rights.
+/// Missing ACL permissions.
 mod acl;
 /// A Redis Cluster.
 mod cluster;
 /// A Redis that refuses or hangs.
 mod faults;
-/// Networks that fall apart.
+/// Network partitions.
 mod partitions;
 /// Passwords.
 mod passwords;
-/// Proxies that know fewer commands.
+/// Proxies that support only some commands.
 mod proxies;
-/// Each reason to refuse, in each phase of a run.
+/// Each state in which Redis refuses requests, in each phase of a run.
 mod refusals;
-/// The table of replies, from a fake.
+/// Error replies and malformed replies, from a fake server.
 mod replies;
-/// Passwords and certificates that are replaced meanwhile.
+/// Passwords and certificates that are rotated during a run.
 mod rotation;
-/// A master that Sentinels know.
+/// Redis Sentinel and failover.
 mod sentinel;
-/// Certificates.
+/// TLS and certificates.
 mod tls;
-/// Other versions and makers of Redis.
+/// Other versions and implementations of Redis.
 mod versions;
 
-// What people do with it.
+// Use cases.
 
-/// Public reports, by their numbers.
+/// Public bug reports against other lock tools.
 mod cases;
 /// A real cron.
 mod cron;
 /// The smaller examples.
 mod examples;
-/// The example of a queue.
+/// The queue example.
 mod queue;
 
 // The project.
 
-/// Files that need each other.
+/// No circular dependencies between source files.
 mod circles;
-/// The manual page is fresh.
+/// The manual page is up to date.
 mod generated_files;
 /// The order of the layers.
 mod layers;
-/// Versions, and what is packed.
+/// Version numbers and package contents.
 mod packages;

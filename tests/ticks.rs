@@ -1,7 +1,6 @@
 //! `--once-per`: the same crontab line on many hosts, and one completed run per tick.
 //!
-//! `REDLOCK_FLEET="20 3000 500 40"` makes it 20 hosts, a tick every 3,000 ms, clocks that are up to 500 ms off, and 40
-//! ticks.
+//! `REDLOCK_FLEET="20 3000 500 40"` sets 20 hosts, a period of 3,000 ms, a clock skew of up to 500 ms, and 40 ticks.
 
 use std::fs;
 use std::sync::mpsc;
@@ -22,25 +21,25 @@ struct Fleet {
     hosts: usize,
     /// From one tick to the next.
     period: Duration,
-    /// How far a host's clock is off at most, either way.
-    off: Duration,
+    /// The maximum error of a host's clock, in either direction.
+    skew: Duration,
     ticks: usize,
 }
 
 impl Fleet {
     fn new() -> Self {
-        let given = std::env::var("REDLOCK_FLEET").unwrap_or_else(|_| "8 4000 400 4".to_owned());
-        let numbers: Vec<u64> = given.split(' ').map(|number| number.parse().expect("a number")).collect();
-        let &[hosts, period, off, ticks] = &numbers[..] else { panic!("REDLOCK_FLEET has four numbers") };
-        let count = |number: u64| usize::try_from(number).expect("a few");
+        let setting = std::env::var("REDLOCK_FLEET").unwrap_or_else(|_| "8 4000 400 4".to_owned());
+        let numbers: Vec<u64> = setting.split(' ').map(|number| number.parse().expect("a number")).collect();
+        let &[hosts, period, skew, ticks] = &numbers[..] else { panic!("REDLOCK_FLEET has four numbers") };
+        let count = |number: u64| usize::try_from(number).expect("a small number");
         let millis = Duration::from_millis;
-        Self { hosts: count(hosts), period: millis(period), off: millis(off), ticks: count(ticks) }
+        Self { hosts: count(hosts), period: millis(period), skew: millis(skew), ticks: count(ticks) }
     }
 
-    /// Runs it on `urls` with `options`, and returns how many runs were completed in each tick; `None`: this machine was so
-    /// late in that tick that a run of it looked like one of the next. Every tenth run is killed in the middle, with its
-    /// wrapper and its guard.
-    fn completed(&self, urls: &str, options: &[&str]) -> Vec<Option<usize>> {
+    /// Runs the fleet and returns the number of completed runs per tick. A tick is `None` if the test started one of
+    /// its runs so late that it could count for the next tick. Every tenth job is killed midway, with its wrapper and
+    /// guard.
+    fn run(&self, urls: &str, options: &[&str]) -> Vec<Option<usize>> {
         let nest = Nest::new();
         nest.script("job", JOB);
         let job = ["--ttl", "1s", "--key", KEY, "--", "sh", "job"];
@@ -48,24 +47,25 @@ impl Fleet {
         let mut random = Rng::new(7, 0);
         let mut starts: Vec<(Duration, usize)> = Vec::new();
         for tick in 0..self.ticks {
-            let first = self.period * u32::try_from(tick).expect("a few");
-            starts
-                .extend((0..self.hosts).map(|_| (first + random.length(Duration::ZERO..2 * self.off), tick)));
+            let first = self.period * u32::try_from(tick).expect("a small number");
+            starts.extend(
+                (0..self.hosts).map(|_| (first + random.length(Duration::ZERO..2 * self.skew), tick)),
+            );
         }
         starts.sort();
-        let allowed = (self.period / 2).saturating_sub(2 * self.off);
+        let max_delay = (self.period / 2).saturating_sub(2 * self.skew);
         let mut late = vec![false; self.ticks];
         let (sender, started) = mpsc::channel::<Running>();
         thread::scope(|scope| {
-            scope.spawn(|| started.into_iter().for_each(|mut run| check(&run.finish())));
+            scope.spawn(|| started.into_iter().for_each(|mut run| assert_quiet(&run.finish())));
             let began = Instant::now();
             for (at, tick) in starts {
                 thread::sleep(at.saturating_sub(began.elapsed()));
-                let takes = random.length(Duration::from_millis(10)..Duration::from_secs(1)).as_secs_f64();
+                let seconds = random.length(Duration::from_millis(10)..Duration::from_secs(1)).as_secs_f64();
                 let run = Run::without_url(args.clone()).env("REDLOCK_RUN_URL", urls).in_dir(nest.dir());
-                let run = run.env("TICK", tick.to_string()).env("TAKES", takes.to_string()).spawn();
-                late[tick] |= began.elapsed().saturating_sub(at) > allowed;
-                sender.send(run).expect("somebody waits for its end");
+                let run = run.env("TICK", tick.to_string()).env("TAKES", seconds.to_string()).spawn();
+                late[tick] |= began.elapsed().saturating_sub(at) > max_delay;
+                sender.send(run).expect("a running receiver thread");
             }
             drop(sender);
         });
@@ -73,13 +73,13 @@ impl Fleet {
         let count = |tick: usize| done.lines().filter(|line| **line == *tick.to_string()).count();
         let completed: Vec<_> = (0..self.ticks).map(|tick| (!late[tick]).then(|| count(tick))).collect();
         println!("completed runs per tick: {completed:?}");
-        let judged = completed.iter().flatten().count();
-        assert!(2 * judged >= self.ticks, "this machine is too late to judge: {completed:?}");
+        let on_time = completed.iter().flatten().count();
+        assert!(2 * on_time >= self.ticks, "too many ticks started late: {completed:?}");
         completed
     }
 }
 
-/// Notes its tick at the start and at the end.
+/// Logs its tick when it starts and when it completes. Every tenth job kills its wrapper and guard.
 const JOB: &str = r#"
 echo "$TICK" >>started
 if [ $(($(wc -l <started) % 10)) = 5 ]; then
@@ -90,40 +90,40 @@ sleep "$TAKES"
 echo "$TICK" >>completed
 "#;
 
-/// Nobody would get a mail; unless the clocks are so far off that one should look at them.
+/// Asserts that the run printed nothing for cron to mail, except for the notice that a large clock skew causes.
 #[track_caller]
-fn check(outcome: &Outcome) {
+fn assert_quiet(outcome: &Outcome) {
     // A run that has won only two of three nodes cannot renew when one of them is killed, and must say so.
     if outcome.stderr_text().contains("too few nodes answer") && outcome.stderr_text().contains("refused") {
-        return outcome.check(matches!(outcome.code(), Some(0 | 79)), "done, or left to another host");
+        return outcome.check(matches!(outcome.code(), Some(0 | 79)), "0 (done) or 79 (lock lost)");
     }
     let silent = outcome.stderr.is_empty() || outcome.stderr_text().contains("which counts for this tick");
-    outcome.check(silent && outcome.stdout.is_empty(), "no word");
-    outcome.check(matches!(outcome.code(), None | Some(0 | 75)), "done, or busy");
+    outcome.check(silent && outcome.stdout.is_empty(), "no output");
+    outcome.check(matches!(outcome.code(), None | Some(0 | 75)), "0 (done), 75 (busy) or a signal");
 }
 
 #[test]
-fn of_each_tick_one_run_is_completed() {
+fn exactly_one_run_completes_per_tick() {
     let server = Server::start();
     let fleet = Fleet::new();
     let period = format!("{}ms", fleet.period.as_millis());
-    let completed = fleet.completed(&server.url(), &["--once-per", &period]);
+    let completed = fleet.run(&server.url(), &["--once-per", &period]);
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
 /// The delay does not shift a run into another tick.
 #[test]
-fn hosts_that_take_turns_complete_one_run_of_each_tick() {
+fn exactly_one_run_completes_per_tick_with_splay() {
     let server = Server::start();
     let fleet = Fleet::new();
     let (period, splay) = (fleet.period.as_millis(), fleet.period.as_millis() / 4);
     let options = ["--once-per", &format!("{period}ms"), "--splay", &format!("{splay}ms")];
-    let completed = fleet.completed(&server.url(), &options);
+    let completed = fleet.run(&server.url(), &options);
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
 #[test]
-fn a_delay_ends_with_a_signal_and_belongs_to_a_tick() {
+fn splay_can_be_interrupted_and_needs_a_long_enough_period() {
     let server = Server::start();
     let splay = |options: &[&str]| sh(&server, options, "true").spawn();
     let mut run = splay(&["--once-per", "1d", "--splay", "6h"]);
@@ -137,14 +137,14 @@ fn a_delay_ends_with_a_signal_and_belongs_to_a_tick() {
 }
 
 #[test]
-fn on_three_nodes_it_is_one_run_too_while_one_of_them_comes_and_goes() {
+fn exactly_one_run_completes_per_tick_while_three_nodes_restart_in_turn() {
     let mut nodes: Vec<Server> =
         (0..3).map(|_| Server::start_on_port(&["--appendonly", "yes", "--appendfsync", "always"])).collect();
     let urls = nodes.iter().map(Server::tcp_url).collect::<Vec<_>>().join(" ");
     let fleet = Fleet::new();
     let period = format!("{}ms", fleet.period.as_millis());
     let completed = thread::scope(|scope| {
-        let runs = scope.spawn(|| fleet.completed(&urls, &["--once-per", &period]));
+        let runs = scope.spawn(|| fleet.run(&urls, &["--once-per", &period]));
         let mut turn = 0;
         while !runs.is_finished() {
             let node = &mut nodes[turn % 3];
@@ -159,81 +159,81 @@ fn on_three_nodes_it_is_one_run_too_while_one_of_them_comes_and_goes() {
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
-/// The same fleet with a plain lock: what all this is for.
+/// The control case: the same fleet with a plain lock.
 #[test]
-fn without_it_a_short_job_runs_again_and_again() {
+fn without_once_per_a_short_job_runs_several_times_per_tick() {
     let server = Server::start();
     let fleet = Fleet { ticks: 2, ..Fleet::new() };
-    let completed = fleet.completed(&server.url(), &["-n", "-q"]);
+    let completed = fleet.run(&server.url(), &["-n", "-q"]);
     assert!(completed.iter().flatten().any(|runs| *runs > 1), "{completed:?}");
 }
 
-/// A line of the crontab: the same command on all hosts, whatever it does there.
-fn line(server: &Server, options: &[&str], does: &str) -> Run {
-    sh(server, options, "eval \"$DOES\"").env("DOES", does)
+/// A run whose command line is always the same, as in a shared crontab: `script` is passed in the environment.
+fn cron_job(server: &Server, options: &[&str], script: &str) -> Run {
+    sh(server, options, "eval \"$DOES\"").env("DOES", script)
 }
 
-/// A run for the tick of now; the period is so long that all of a test belongs to one.
-fn ticking(server: &Server, options: &[&str], does: &str) -> Run {
-    line(server, &[&["--once-per", "1h"], options].concat(), does)
+/// A run with a period so long that the whole test falls within one tick.
+fn hourly_job(server: &Server, options: &[&str], script: &str) -> Run {
+    cron_job(server, &[&["--once-per", "1h"], options].concat(), script)
 }
 
 #[test]
-fn the_others_stand_by_and_end_with_0_when_the_run_is_complete() {
+fn other_hosts_wait_and_exit_0_when_the_run_completes() {
     let server = Server::start();
     let gate = Gate::new(&server);
-    let mut first = ticking(&server, &[], &format!("echo $$; {}; exit 3", gate.wait())).spawn();
+    let mut first = hourly_job(&server, &[], &format!("echo $$; {}; exit 3", gate.wait())).spawn();
     first.job();
-    // -E and --wait say what to do about a lock that is held, not about a run that is done.
+    // -E and --wait apply to a held lock, not to a finished tick.
     let others = [&[][..], &["-E", "9"], &["-w", "50s"]];
     let mut others: Vec<Running> =
-        others.iter().map(|options| ticking(&server, options, "echo ran").spawn()).collect();
-    wait_until("they stand by", SOON, || server.waiters() == 3);
-    ticking(&server, &["-n"], "echo ran").finish().expect_status(75);
-    ticking(&server, &["-n", "-E", "0"], "echo ran").finish().expect_status(0);
+        others.iter().map(|options| hourly_job(&server, options, "echo ran").spawn()).collect();
+    wait_until("the other three runs are waiting", SOON, || server.waiters() == 3);
+    hourly_job(&server, &["-n"], "echo ran").finish().expect_status(75);
+    hourly_job(&server, &["-n", "-E", "0"], "echo ran").finish().expect_status(0);
     gate.open();
     first.finish().any_output().expect_status(3);
     for other in &mut others {
         other.finish().expect_status(0);
     }
-    ticking(&server, &["-n"], "echo ran").finish().expect_status(0);
+    hourly_job(&server, &["-n"], "echo ran").finish().expect_status(0);
 }
 
-/// How a run ends; whether the next host runs the command after it.
 #[test]
-fn what_was_no_run_of_the_tick_is_made_up_for_by_the_next_host() {
-    let ends = [
+fn the_next_host_takes_over_after_exit_75_or_a_kill_but_not_after_a_failure() {
+    // The first job, the signal sent to its wrapper, and whether the next host runs the command.
+    let cases = [
         ("exit 3", None, false),
         ("kill -SEGV $$", None, false),
-        // "Not here, not now."
+        // With 75 (EX_TEMPFAIL), a job leaves the tick to another host.
         ("exit 75", None, true),
         // A reboot.
         ("exec sleep 600", Some(SIGTERM), true),
         ("exec sleep 600", Some(SIGKILL), true),
     ];
-    for (script, signal, made_up) in ends {
+    for (script, signal, runs_again) in cases {
         let server = Server::start();
         let gate = Gate::new(&server);
-        let mut first = ticking(&server, &[], &format!("echo $$; {}; {script}", gate.wait())).spawn();
+        let mut first = hourly_job(&server, &[], &format!("echo $$; {}; {script}", gate.wait())).spawn();
         first.job();
-        let mut second = ticking(&server, &[], "echo ran").spawn();
-        wait_until("it stands by", SOON, || server.waiters() == 1);
+        let mut second = hourly_job(&server, &[], "echo ran").spawn();
+        wait_until("the second run is waiting", SOON, || server.waiters() == 1);
         gate.open();
         if let Some(signal) = signal {
             first.signal(signal);
         }
         let _ = first.finish();
-        second.finish().stdout(if made_up { "ran\n" } else { "" }).expect_status(0);
+        second.finish().stdout(if runs_again { "ran\n" } else { "" }).expect_status(0);
     }
 }
 
 #[test]
-fn a_run_that_lost_its_lock_or_could_not_start_is_made_up_for() {
+fn the_next_host_takes_over_after_a_lost_lock_or_a_failed_start() {
     let server = Server::start();
-    let mut first = ticking(&server, &["--ttl", "2s"], SLEEPS).spawn();
+    let mut first = hourly_job(&server, &["--ttl", "2s"], SLEEPS).spawn();
     first.job();
     server.redis.tell(&["DEL", KEY]);
-    ticking(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
+    hourly_job(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
     first.finish().any_output().expect_status(79);
 
     let server = Server::start();
@@ -241,22 +241,21 @@ fn a_run_that_lost_its_lock_or_could_not_start_is_made_up_for() {
     write_executable(&nest.dir().join("job"), "#!/no/such/interpreter\n", 0o755);
     let broken = ["--once-per", "1h", "--key", KEY, "./job"];
     Run::on(&server, broken).in_dir(nest.dir()).finish().any_output().expect_status(127);
-    ticking(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
+    hourly_job(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
-/// The next tick comes while its run still goes on.
 #[test]
 fn a_job_that_is_longer_than_the_period_is_followed_by_the_next_ticks_run() {
     let server = Server::start();
     let gate = Gate::new(&server);
-    let run = |does: &str| line(&server, &["--once-per", "4s"], does).spawn();
+    let run = |script: &str| cron_job(&server, &["--once-per", "4s"], script).spawn();
     let mut long = run(&format!("echo $$; {}", gate.wait()));
     long.job();
     let mut same_tick = run("echo ran");
-    // Asked for one period after the first.
+    // Start the next run one period after the first.
     thread::sleep(Duration::from_secs(4).saturating_sub(long.started().elapsed()));
     let mut next_tick = run("echo ran");
-    // Nobody mails that either.
+    // It gives up silently, so cron sends no mail.
     same_tick.finish().expect_status(75);
     gate.open();
     long.finish().any_output().expect_status(0);
@@ -264,7 +263,7 @@ fn a_job_that_is_longer_than_the_period_is_followed_by_the_next_ticks_run() {
 }
 
 #[test]
-fn of_two_commands_under_one_key_one_runs_once_and_the_others_are_told() {
+fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
     let server = Server::start();
     let nest = Nest::new();
     let run = |number: usize| {
@@ -272,10 +271,10 @@ fn of_two_commands_under_one_key_one_runs_once_and_the_others_are_told() {
         sh(&server, &["--once-per", "1h"], script).in_dir(nest.dir()).spawn()
     };
     let mut hosts: Vec<Running> = (0..20).map(run).collect();
-    let told = hosts.iter_mut().map(Running::finish).filter(|outcome| outcome.code() == Some(78));
-    let told: Vec<Outcome> = told.collect();
-    assert_eq!(told.len(), 10);
-    for outcome in told {
+    let refused = hosts.iter_mut().map(Running::finish).filter(|outcome| outcome.code() == Some(78));
+    let refused: Vec<Outcome> = refused.collect();
+    assert_eq!(refused.len(), 10);
+    for outcome in refused {
         outcome
             .stderr_contains("already ran 'sh' (")
             .stderr_contains("hint: give each crontab line a key of its own")
@@ -284,27 +283,27 @@ fn of_two_commands_under_one_key_one_runs_once_and_the_others_are_told() {
     assert_eq!(nest.read("ran").lines().count(), 1);
 }
 
-/// `$(hostname)` and `$(date)` differ, and so does a changed line while it is rolled out: each of the other hosts had a
-/// mail from every tick.
+/// Arguments differ with `$(hostname)` or `$(date)`, and while a changed crontab is rolled out. An error would make
+/// every other host send mail on every tick.
 #[test]
-fn arguments_that_differ_between_hosts_are_no_other_command() {
+fn different_arguments_on_another_host_count_as_the_same_command() {
     let server = Server::start();
     let run = |options: &[&str], script: &str| {
         sh(&server, &[&["--once-per", "1h"], options].concat(), script).finish()
     };
     run(&[], "true # here").expect_status(0);
     let host = nix::unistd::gethostname().expect("a name").to_string_lossy().into_owned();
-    let mark = server.redis.get("job:tick").expect("a mark");
-    server.redis.tell(&["SET", "job:tick", &mark.replace(&format!("@{host}"), "@elsewhere")]);
+    let tick_record = server.redis.get("job:tick").expect("a mark");
+    server.redis.tell(&["SET", "job:tick", &tick_record.replace(&format!("@{host}"), "@elsewhere")]);
     run(&[], "true # there").expect_status(0);
     run(&["-v"], "true # there").stderr_contains("the arguments differ between hosts").expect_status(0);
     let other = ["--once-per", "1h", "--key", KEY, "echo", "ran"];
     Run::on(&server, other).finish().stderr_contains("a key of its own").expect_status(78);
 }
 
-/// Somebody tries the nightly line at noon. The night's run must not be missing for that.
+/// Testing the nightly command at noon must not suppress the nightly run.
 #[test]
-fn the_line_typed_on_a_terminal_takes_no_tick_away() {
+fn once_per_is_ignored_in_an_interactive_shell() {
     let server = Server::start();
     let mut bash = Bash::start(&server);
     let line = "redlock-run --once-per 1h --key job -- echo ran";
@@ -316,15 +315,15 @@ fn the_line_typed_on_a_terminal_takes_no_tick_away() {
     assert!(!server.redis.exists("job:tick"));
     sh(&server, &["--once-per", "1h"], "true").finish().expect_status(0);
     assert!(server.redis.exists("job:tick"));
-    // A CI service has terminals with nobody at them.
+    // A CI job can have a terminal, but is not interactive.
     assert!(bash.run(&format!("CI=true {line}")).contains("already ran"));
 }
 
-/// As in a container with `tty: true`: standard input is a terminal, and nobody types.
+/// As in a container with `tty: true`: standard input is a terminal, but there is no user.
 #[test]
-fn a_job_that_a_service_starts_on_its_terminal_belongs_to_its_tick() {
+fn once_per_applies_on_a_non_interactive_terminal() {
     let line = "redlock-run --once-per 1h --key job -- echo ran";
-    // As a crond does it, in a process group that has not got the terminal; and as most others do.
+    // In a background process group, as a crond starts jobs; then in the foreground, as most other services do.
     for script in [format!("set -m; {line} & wait; echo over"), format!("{line}; echo over")] {
         let server = Server::start();
         let run = Run::of("bash", ["-c", &script]).env("REDLOCK_RUN_URL", server.url());
@@ -336,18 +335,18 @@ fn a_job_that_a_service_starts_on_its_terminal_belongs_to_its_tick() {
 }
 
 #[test]
-fn a_run_inside_asks_for_no_tick_and_leaves_none() {
+fn a_nested_run_does_not_record_a_tick() {
     let server = Server::start();
     let inner = "redlock-run --once-per 1h --key job -- echo inner; exit 75";
-    ticking(&server, &[], inner).finish().stdout("inner\n").expect_status(75);
+    hourly_job(&server, &[], inner).finish().stdout("inner\n").expect_status(75);
     assert!(!server.redis.exists("job:tick"));
 }
 
 #[test]
-fn a_period_is_a_second_at_least_and_slots_contradict() {
+fn once_per_rejects_subsecond_periods_slots_and_no_trace() {
     let server = Server::start();
     sh(&server, &["--once-per", "999ms"], "true").finish().stderr_contains("one second").expect_status(64);
     for other in [&["--slots", "2"][..], &["--no-trace"]] {
-        ticking(&server, other, "true").finish().stderr_contains("contradict").expect_status(78);
+        hourly_job(&server, other, "true").finish().stderr_contains("contradict").expect_status(78);
     }
 }

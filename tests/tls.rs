@@ -1,4 +1,4 @@
-//! `rediss://`: Redis behind certificates, and what is wrong with some of them.
+//! `rediss://`: locking over TLS, and certificate errors.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use crate::support::wait::SOON;
 use crate::support::{Run, Server, wait_until};
 
 #[test]
-fn a_lock_lives_its_whole_life_over_tls() {
-    let Some(files) = Certificates::make("a_lock_lives_its_whole_life_over_tls") else { return };
+fn locking_works_over_tls() {
+    let Some(files) = Certificates::make("locking_works_over_tls") else { return };
     let authority = files.file("ca.crt");
     for (name, args) in [("ecdsa", &[][..]), ("rsa", &[]), ("rsa", &["--tls-protocols", "TLSv1.2"])] {
         let (server, url) = files.server(name, args);
@@ -21,8 +21,8 @@ fn a_lock_lives_its_whole_life_over_tls() {
 }
 
 #[test]
-fn a_certificate_is_read_as_editors_on_windows_save_it() {
-    let Some(files) = Certificates::make("a_certificate_is_read_as_editors_on_windows_save_it") else {
+fn a_certificate_file_may_have_a_bom_and_crlf_line_endings() {
+    let Some(files) = Certificates::make("a_certificate_file_may_have_a_bom_and_crlf_line_endings") else {
         return;
     };
     let (server, url) = files.server("ecdsa", &[]);
@@ -33,10 +33,10 @@ fn a_certificate_is_read_as_editors_on_windows_save_it() {
     sh(&server, &options, "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
-/// TLS takes 64 KiB at a time. Whoever waits for many slots names all of them in one request.
+/// The TLS send buffer holds 64 KiB. A waiter names all slots in one request, which is about 100 KB here.
 #[test]
-fn a_request_may_be_longer_than_tls_takes_at_once() {
-    let Some(files) = Certificates::make("a_request_may_be_longer_than_tls_takes_at_once") else { return };
+fn a_request_may_exceed_the_tls_buffer() {
+    let Some(files) = Certificates::make("a_request_may_exceed_the_tls_buffer") else { return };
     let (server, url) = files.server("ecdsa", &[]);
     let key = "k".repeat(1000);
     let slot = |number| if number == 1 { key.clone() } else { format!("{key}:slot:{number}") };
@@ -57,13 +57,13 @@ fn a_request_may_be_longer_than_tls_takes_at_once() {
         "mine",
     ];
     let mut waiter = Run::without_url(options).spawn();
-    wait_until("it waits for a release", SOON, || server.waiters() == 1);
+    wait_until("the waiter is blocked", SOON, || server.waiters() == 1);
     server.redis.tell(&["DEL", &slot(50)]);
     server.redis.tell(&["RPUSH", &format!("{}:wake", slot(50)), "1"]);
     waiter.finish().stdout("mine\n").expect_status(0);
 }
 
-/// As redis-cli takes it: a certificate that its server has signed itself, and one without a name in it.
+/// Like redis-cli, accept a self-signed certificate, even one without a host name.
 #[test]
 fn the_servers_own_certificate_can_be_given_as_the_authority() {
     let Some(files) = Certificates::make("the_servers_own_certificate_can_be_given_as_the_authority") else {
@@ -75,8 +75,8 @@ fn the_servers_own_certificate_can_be_given_as_the_authority() {
 }
 
 #[test]
-fn a_certificate_that_is_signed_by_itself_is_answered_with_the_option_that_takes_it() {
-    let test = "a_certificate_that_is_signed_by_itself_is_answered_with_the_option_that_takes_it";
+fn a_self_signed_certificate_gets_a_hint_to_use_cacert() {
+    let test = "a_self_signed_certificate_gets_a_hint_to_use_cacert";
     let Some(files) = Certificates::make(test) else { return };
     for name in ["itself", "plain"] {
         let (server, url) = files.server(name, &[]);
@@ -92,8 +92,8 @@ fn a_certificate_that_is_signed_by_itself_is_answered_with_the_option_that_takes
 }
 
 #[test]
-fn a_server_can_want_a_certificate_of_ours() {
-    let Some(files) = Certificates::make("a_server_can_want_a_certificate_of_ours") else { return };
+fn mutual_tls_needs_a_trusted_client_certificate() {
+    let Some(files) = Certificates::make("mutual_tls_needs_a_trusted_client_certificate") else { return };
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         let (server, url) =
             files.server("ecdsa", &["--tls-auth-clients", "yes", "--tls-protocols", protocol]);
@@ -103,21 +103,21 @@ fn a_server_can_want_a_certificate_of_ours() {
                 .finish()
         };
         run(&[]).stderr_contains("the server requires a client certificate").expect_status(77);
-        let ours = ["--cert", &files.file("rsa.crt"), "--cert-key", &files.file("rsa.key")];
-        run(&ours).stdout("ran\n").expect_status(0);
-        let ours = ["--cert", &files.file("itself.crt"), "--cert-key", &files.file("itself.key")];
-        run(&ours).stderr_contains("the server rejected the TLS connection").expect_status(77);
+        let client_cert = ["--cert", &files.file("rsa.crt"), "--cert-key", &files.file("rsa.key")];
+        run(&client_cert).stdout("ran\n").expect_status(0);
+        let client_cert = ["--cert", &files.file("itself.crt"), "--cert-key", &files.file("itself.key")];
+        run(&client_cert).stderr_contains("the server rejected the TLS connection").expect_status(77);
         assert!(!server.redis.exists(KEY));
     }
 }
 
-/// No answer of theirs may be taken for a Redis that is merely away: waiting changes nothing.
+/// These errors are permanent, so the run must fail at once instead of waiting as it does in an outage.
 #[test]
-fn each_reason_not_to_trust_a_server_has_its_own_words() {
-    let Some(files) = Certificates::make("each_reason_not_to_trust_a_server_has_its_own_words") else {
+fn each_certificate_error_has_its_own_message() {
+    let Some(files) = Certificates::make("each_certificate_error_has_its_own_message") else {
         return;
     };
-    for (name, authority, words) in [
+    for (name, authority, message) in [
         ("ecdsa", "itself", "signed by an unknown authority"),
         ("elsewhere", "ca", "is for redis.example, not for 127.0.0.1"),
         ("expired", "ca", "its certificate has expired"),
@@ -126,7 +126,7 @@ fn each_reason_not_to_trust_a_server_has_its_own_words() {
         let authority = files.file(&format!("{authority}.crt"));
         let options = ["-w", "30s", "--url", &url, "--cacert", &authority];
         let outcome = sh(&server, &options, "echo ran").finish();
-        outcome.within(Duration::from_secs(5)).stderr_contains(words).expect_status(77);
+        outcome.within(Duration::from_secs(5)).stderr_contains(message).expect_status(77);
     }
     let (server, url) = files.server("elsewhere", &[]);
     let options = ["--url", &url, "--cacert", &files.file("ca.crt"), "--sni", "redis.example"];
@@ -134,8 +134,8 @@ fn each_reason_not_to_trust_a_server_has_its_own_words() {
 }
 
 #[test]
-fn tls_on_one_side_only_is_told_with_the_right_address() {
-    let Some(files) = Certificates::make("tls_on_one_side_only_is_told_with_the_right_address") else {
+fn tls_on_one_side_only_gets_a_hint_with_the_right_scheme() {
+    let Some(files) = Certificates::make("tls_on_one_side_only_gets_a_hint_with_the_right_scheme") else {
         return;
     };
     let (server, url) = files.server("ecdsa", &[]);
@@ -151,8 +151,8 @@ fn tls_on_one_side_only_is_told_with_the_right_address() {
 }
 
 #[test]
-fn a_handshake_that_never_goes_on_is_given_up() {
-    let Some(files) = Certificates::make("a_handshake_that_never_goes_on_is_given_up") else { return };
+fn a_stalled_handshake_times_out() {
+    let Some(files) = Certificates::make("a_stalled_handshake_times_out") else { return };
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("rediss://{}", silent.local_addr().expect("its address"));
     let args = ["-n", "--key", KEY, "--url", &url, "--cacert", &files.file("ca.crt"), "true"];
@@ -164,14 +164,16 @@ fn a_handshake_that_never_goes_on_is_given_up() {
 }
 
 #[test]
-fn a_file_that_tls_needs_and_cannot_have_is_named() {
-    let Some(files) = Certificates::make("a_file_that_tls_needs_and_cannot_have_is_named") else { return };
+fn invalid_tls_files_and_options_exit_78_with_the_reason() {
+    let Some(files) = Certificates::make("invalid_tls_files_and_options_exit_78_with_the_reason") else {
+        return;
+    };
     let run = |url: &str, options: &[&str]| {
         Run::without_url([&["-n", "--key", KEY, "--url", url], options, &["true"]].concat()).finish()
     };
     let (tls, plain) = ("rediss://127.0.0.1:1", "redis://127.0.0.1:1");
     let (cert, key) = (files.file("rsa.crt"), files.file("rsa.key"));
-    for (url, options, words) in [
+    for (url, options, message) in [
         (tls, &["--cacert", "/no/such"][..], "--cacert '/no/such': no such file"),
         (tls, &["--cacert", &key], "does not contain a certificate"),
         (tls, &["--cert", &cert], "--cert is given alone"),
@@ -179,6 +181,6 @@ fn a_file_that_tls_needs_and_cannot_have_is_named() {
         (tls, &["--sni", "not a name"], "--sni 'not a name': not a name"),
         (plain, &["--cacert", &cert], "--cacert is given, but no address that uses TLS"),
     ] {
-        run(url, options).stderr_contains(words).expect_status(78);
+        run(url, options).stderr_contains(message).expect_status(78);
     }
 }

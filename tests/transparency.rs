@@ -1,8 +1,7 @@
-//! From inside the job nobody can tell that it is wrapped: what `/proc` shows of it is what it shows
-//! of the same command without us, started in the same way.
+//! The job cannot tell that it is wrapped: `/proc` shows the same state as for the command started directly.
 //!
-//! Arguments that are not text, and standard input byte for byte: `cli`. Scripts without `#!`, and
-//! every exit code: `exit_status`. Output that is captured: `output`.
+//! See also `cli` (binary arguments and standard input), `exit_status` (scripts without `#!`, all exit codes) and
+//! `output` (captured output).
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -25,7 +24,7 @@ use crate::support::run::{PROGRAM, path_with_the_program};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Nest, Process, Run, Server, tools, wait_until};
 
-/// The lines of `/proc/PID/status` that a command inherits or must not notice.
+/// The fields of `/proc/PID/status` that redlock-run must not change.
 const STATUS: [&str; 21] = [
     "Umask",
     "Uid",
@@ -50,36 +49,35 @@ const STATUS: [&str; 21] = [
     "TracerPid",
 ];
 
-/// Other files and links of `/proc/PID` of the kind.
+/// Other files and links in `/proc/PID` that it must not change.
 const FILES: [&str; 7] =
     ["limits", "oom_score_adj", "personality", "coredump_filter", "cgroup", "timerslack_ns", "cmdline"];
 const LINKS: [&str; 8] = ["cwd", "root", "exe", "ns/pid", "ns/mnt", "ns/net", "ns/user", "ns/ipc"];
 
-/// What a stranger sees of a process, by the names of what is seen.
-type Portrait = BTreeMap<String, String>;
+/// The properties of a process in `/proc`, by name.
+type Snapshot = BTreeMap<String, String>;
 
-fn portrait(process: &Process) -> Portrait {
+fn snapshot(process: &Process) -> Snapshot {
     let folder = Path::new("/proc").join(process.pid.to_string());
     let text = |name: &str| fs::read(folder.join(name)).map_or_else(|_| "-".into(), |bytes| lossy(&bytes));
-    let link = |name: &str| fs::read_link(folder.join(name)).map_or_else(|_| "-".into(), |to| shown(&to));
-    let mut seen = Portrait::new();
+    let link = |name: &str| fs::read_link(folder.join(name)).map_or_else(|_| "-".into(), |to| path_text(&to));
+    let mut actual = Snapshot::new();
     let status = text("status");
     for name in STATUS {
         let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        seen.insert(name.into(), line.unwrap_or("-").trim().into());
+        actual.insert(name.into(), line.unwrap_or("-").trim().into());
     }
     for name in FILES {
-        seen.insert(name.into(), text(name));
+        actual.insert(name.into(), text(name));
     }
     for name in LINKS {
-        seen.insert(name.into(), link(name));
+        actual.insert(name.into(), link(name));
     }
-    // proc(5), counted from after the name, whose field is 2: terminal, priority, niceness,
-    // real-time priority, policy.
+    // Field numbers are those of proc(5). The name is field 2, so `fields` starts at field 3.
     let stat = text("stat");
     let fields: Vec<&str> = stat.rsplit_once(')').expect("a name").1.split_whitespace().collect();
     for (name, field) in [("tty", 7), ("priority", 18), ("nice", 19), ("rt", 40), ("policy", 41)] {
-        seen.insert(name.into(), fields[field - 3].into());
+        actual.insert(name.into(), fields[field - 3].into());
     }
     for (number, _) in proc::open_files(process.pid) {
         let info = text(&format!("fdinfo/{number}"));
@@ -88,21 +86,21 @@ fn portrait(process: &Process) -> Portrait {
         let target = link(&format!("fd/{number}"));
         // Each run has pipes of its own.
         let target = target.split_once(":[").map_or(target.as_str(), |(kind, _)| kind);
-        seen.insert(format!("fd {number}"), format!("{target} {}", info.join(" ")));
+        actual.insert(format!("fd {number}"), format!("{target} {}", info.join(" ")));
     }
-    seen
+    actual
 }
 
 fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn shown(path: &Path) -> String {
+fn path_text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// The portrait of `sleep 600`, started by `parent`, a script in which `"$@"` stands for it.
-fn sleeper(server: &Server, nest: &Nest, parent: &str, under_the_lock: bool) -> Portrait {
+/// Takes a snapshot of `sleep 600`, which the script `parent` starts as `"$@"`.
+fn snapshot_of_sleep(server: &Server, nest: &Nest, parent: &str, under_the_lock: bool) -> Snapshot {
     let script = format!("exec <in >>out 2>>err\n{parent}");
     let mut args = vec!["-c", &script, "sh"];
     if under_the_lock {
@@ -112,41 +110,44 @@ fn sleeper(server: &Server, nest: &Nest, parent: &str, under_the_lock: bool) -> 
     let mut run = Run::of("sh", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
     let sleeper = nest.one("sleep");
     sleeps(&sleeper);
-    let seen = portrait(&sleeper);
+    let actual = snapshot(&sleeper);
     sleeper.signal(SIGKILL);
-    run.finish().any_output().check(true, "its end");
+    run.finish().any_output().check(true, "the run to exit");
     wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
-    seen
+    actual
 }
 
-/// Asserts that the command sees the same under the lock as without, started by each of `parents`.
+/// Asserts that the command's state is the same with and without redlock-run, for each script in `parents`.
 #[track_caller]
-fn the_same_under(parents: &[&str]) {
+fn assert_transparent(parents: &[&str]) {
     let server = Server::start();
     for parent in parents {
         let nest = Nest::new();
         nest.script("in", "input\n");
-        let direct = sleeper(&server, &nest, parent, false);
-        let wrapped = sleeper(&server, &nest, parent, true);
+        let direct = snapshot_of_sleep(&server, &nest, parent, false);
+        let wrapped = snapshot_of_sleep(&server, &nest, parent, true);
         let names = direct.keys().chain(wrapped.keys());
-        let differ: BTreeMap<&String, [Option<&String>; 2]> = names
+        let differences: BTreeMap<&String, [Option<&String>; 2]> = names
             .filter(|name| direct.get(*name) != wrapped.get(*name))
             .map(|name| (name, [direct.get(name), wrapped.get(name)]))
             .collect();
         let errors = nest.read("err");
-        assert!(differ.is_empty(), "under {parent:?}: [direct, under the lock] {differ:#?}\n{errors}");
+        assert!(
+            differences.is_empty(),
+            "under {parent:?}: [direct, under the lock] {differences:#?}\n{errors}"
+        );
     }
 }
 
 #[test]
 fn a_plain_start_shows_no_difference() {
-    the_same_under(&["exec \"$@\""]);
+    assert_transparent(&["exec \"$@\""]);
 }
 
-/// fish-shell/fish-shell#4007: a handler installed over an ignored signal.
+/// Guards against installing a handler for a signal that the caller ignores (fish-shell/fish-shell#4007).
 #[test]
 fn ignored_and_blocked_signals_of_the_job_are_those_of_a_direct_run() {
-    the_same_under(&[
+    assert_transparent(&[
         "exec nohup \"$@\"",
         "\"$@\" & wait",
         "trap '' PIPE; exec \"$@\"",
@@ -163,33 +164,33 @@ fn ignored_and_blocked_signals_of_the_job_are_those_of_a_direct_run() {
 }
 
 #[test]
-fn a_hang_up_ignored_at_the_start_stays_ignored() {
+fn sighup_ignored_by_the_caller_stays_ignored() {
     let server = Server::start();
     let line = "trap '' HUP; exec redlock-run --key job -- sh -c 'echo $$; sleep 600'";
     let mut run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url()).spawn();
     let job = run.job();
     run.signal(SIGHUP);
-    // TERM comes after HUP: had HUP ended anything, the death would be by HUP.
-    stays("both live", Duration::from_millis(300), || !job.is_dead());
+    // TERM is sent last, so the run dies of it only if HUP had no effect.
+    stays("the job is alive", Duration::from_millis(300), || !job.is_dead());
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
 }
 
 #[test]
-fn a_caller_that_ignores_its_children_still_learns_their_status() {
+fn the_exit_status_is_kept_if_the_caller_ignores_sigchld() {
     let server = Server::start();
     let run = Run::of("env", ["--ignore-signal=CHLD", PROGRAM, "--key", KEY, "sh", "-c", "exit 7"]);
     run.env("REDLOCK_RUN_URL", server.url()).finish().expect_status(7);
 }
 
 #[test]
-fn a_session_of_its_own_shows_no_difference() {
-    the_same_under(&["exec setsid \"$@\"", "setsid --wait \"$@\"", "setsid --wait nohup \"$@\" &\nwait"]);
+fn a_start_in_a_new_session_shows_no_difference() {
+    assert_transparent(&["exec setsid \"$@\"", "setsid --wait \"$@\"", "setsid --wait nohup \"$@\" &\nwait"]);
 }
 
 #[test]
-fn limits_priorities_and_places_are_the_callers() {
-    the_same_under(&[
+fn limits_umask_priorities_and_working_directory_are_inherited() {
+    assert_transparent(&[
         "ulimit -n 64; exec \"$@\"",
         "ulimit -Sn 64; ulimit -c 1000; exec \"$@\"",
         "ulimit -c unlimited; exec \"$@\"",
@@ -203,25 +204,25 @@ fn limits_priorities_and_places_are_the_callers() {
 }
 
 #[test]
-fn scheduling_personality_and_privileges_are_the_callers() {
-    let test = "scheduling_personality_and_privileges_are_the_callers";
-    let wanted = [
+fn scheduling_personality_and_privileges_are_inherited() {
+    let test = "scheduling_personality_and_privileges_are_inherited";
+    let parents = [
         ("taskset", "exec taskset -c 0 \"$@\""),
         ("chrt", "exec chrt --batch 0 \"$@\""),
         ("setarch", "exec setarch --addr-no-randomize \"$@\""),
         ("setpriv", "exec setpriv --no-new-privs \"$@\""),
     ];
-    let there: Vec<&str> = wanted
+    let available: Vec<&str> = parents
         .iter()
         .filter(|(program, _)| tools::find(test, program).is_some())
         .map(|(_, parent)| *parent)
         .collect();
-    the_same_under(&there);
+    assert_transparent(&available);
 }
 
 #[test]
 fn closed_standard_descriptors_stay_closed() {
-    the_same_under(&[
+    assert_transparent(&[
         "exec \"$@\" <&-",
         "exec \"$@\" >&-",
         "exec \"$@\" 2>&-",
@@ -233,8 +234,8 @@ fn closed_standard_descriptors_stay_closed() {
 }
 
 #[test]
-fn open_files_reach_the_job_with_their_flags_and_nothing_else_does() {
-    the_same_under(&[
+fn the_job_inherits_exactly_the_callers_descriptors_and_their_flags() {
+    assert_transparent(&[
         "exec \"$@\" 3<in 5>>log 9<>both",
         "exec \"$@\" 3<in <&- >&- 2>&-",
         "exec \"$@\" 4<&0 0<&-",
@@ -244,30 +245,29 @@ fn open_files_reach_the_job_with_their_flags_and_nothing_else_does() {
     ]);
 }
 
-/// The read end first.
 fn pipe() -> (PipeReader, PipeWriter) {
     std::io::pipe().expect("a pipe")
 }
 
 fn flags(of: impl AsFd) -> OFlag {
-    OFlag::from_bits_retain(fcntl(of, FcntlArg::F_GETFL).expect("open"))
+    OFlag::from_bits_retain(fcntl(of, FcntlArg::F_GETFL).expect("an open descriptor"))
 }
 
-/// A mode of the open file, which the caller shares with everybody who has it.
+/// `O_NONBLOCK` belongs to the open file description, so a change would affect every process that shares it.
 #[test]
-fn non_blocking_descriptors_of_the_caller_stay_what_they_are() {
+fn the_blocking_mode_of_standard_descriptors_is_unchanged() {
     for blocking in [false, true] {
         let server = Server::start();
         let nest = Nest::new();
         let [(stdin, _to_stdin), (_from_stdout, stdout), (_from_stderr, stderr)] = [pipe(), pipe(), pipe()];
         for end in [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()] {
             let mode = if blocking { flags(end) - OFlag::O_NONBLOCK } else { flags(end) | OFlag::O_NONBLOCK };
-            fcntl(end, FcntlArg::F_SETFL(mode)).expect("open");
+            fcntl(end, FcntlArg::F_SETFL(mode)).expect("an open descriptor");
         }
-        let now = || [flags(&stdin), flags(&stdout), flags(&stderr)];
-        let before = now();
+        let current_flags = || [flags(&stdin), flags(&stdout), flags(&stderr)];
+        let before = current_flags();
         assert!(before.iter().all(|flags| flags.contains(OFlag::O_NONBLOCK) != blocking));
-        // With messages of ours on stderr.
+        // -v makes redlock-run write to stderr.
         let run = Run::on(&server, ["--key", KEY, "-v", "sleep", "600"]).in_dir(nest.dir());
         let mut command = run.into_command();
         command.stdin(stdin.try_clone().expect("a second handle"));
@@ -275,10 +275,10 @@ fn non_blocking_descriptors_of_the_caller_stay_what_they_are() {
         command.stderr(stderr.try_clone().expect("a second handle"));
         let mut child = command.spawn().expect("the program to start");
         let job = nest.one("sleep");
-        assert_eq!(now(), before, "while the job runs");
+        assert_eq!(current_flags(), before, "while the job runs");
         job.signal(SIGTERM);
-        child.wait().expect("our child");
-        assert_eq!(now(), before, "after the end");
+        child.wait().expect("the run's exit status");
+        assert_eq!(current_flags(), before, "after the run has exited");
     }
 }
 
@@ -294,7 +294,7 @@ fn execute(nest: &Nest, arguments: &[&[u8]], environment: &[&[u8]]) -> Child {
     let (argv, envp) = (pointers(&arguments), pointers(&environment));
     let program = arguments[0].clone();
     let run = move || {
-        // The strings must live here for the pointers to be good.
+        // Move the strings into the closure, so that the pointers stay valid.
         let _ = (&arguments, &environment);
         // SAFETY: both arrays end in a null pointer, and their strings are alive.
         unsafe { libc::execve(program.as_ptr(), argv.as_ptr().cast(), envp.as_ptr().cast()) };
@@ -303,27 +303,27 @@ fn execute(nest: &Nest, arguments: &[&[u8]], environment: &[&[u8]]) -> Child {
     let mut command = Command::new("/nowhere");
     // tail(1) complains about each of its odd arguments.
     command.current_dir(nest.dir()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    // SAFETY: between fork and exec only execve(2) is called, on memory made before.
+    // SAFETY: between fork and exec only execve(2) is called, on memory allocated before the fork.
     unsafe { command.pre_exec(run) };
     command.spawn().expect("the program to start")
 }
 
-/// The entries of a process's environment as they stand in memory.
+/// The raw entries of a process's environment, in order.
 fn environment_of(process: &Process) -> Vec<Vec<u8>> {
-    let bytes = fs::read(format!("/proc/{}/environ", process.pid)).expect("it lives");
-    let bytes = bytes.strip_suffix(b"\0").expect("it ends in a zero").to_vec();
+    let bytes = fs::read(format!("/proc/{}/environ", process.pid)).expect("a running process");
+    let bytes = bytes.strip_suffix(b"\0").expect("a trailing NUL").to_vec();
     bytes.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect()
 }
 
-/// etcd-io/etcd#10840: a wrapper that took variables away.
+/// Guards against dropping the caller's variables (etcd-io/etcd#10840).
 #[test]
-fn the_environment_is_the_callers_byte_for_byte_and_the_documented_additions() {
+fn the_environment_is_unchanged_except_for_the_documented_variables() {
     let server = Server::start_with_password("ours");
     let nest = Nest::new();
     let long = [b"LONG=".as_slice(), &vec![b'x'; 100_000]].concat();
     let (path, url) =
         (format!("PATH={}", path_with_the_program()), format!("REDLOCK_RUN_URL={}", server.url()));
-    let callers: Vec<&[u8]> = vec![
+    let caller_env: Vec<&[u8]> = vec![
         path.as_bytes(),
         b"ODD=\xff\xfe\x80",
         b"EMPTY=",
@@ -343,27 +343,27 @@ fn the_environment_is_the_callers_byte_for_byte_and_the_documented_additions() {
         b"_=last",
     ];
     let mut child =
-        execute(&nest, &[PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"sleep", b"600"], &callers);
+        execute(&nest, &[PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"sleep", b"600"], &caller_env);
     let job = nest.one("sleep");
-    let seen = environment_of(&job);
-    let (kept, added) = seen.split_at(callers.len().min(seen.len()));
+    let actual = environment_of(&job);
+    let (kept, added) = actual.split_at(caller_env.len().min(actual.len()));
     assert_eq!(kept.iter().map(|entry| lossy(entry)).collect::<Vec<_>>(), {
-        callers.iter().map(|entry| lossy(entry)).collect::<Vec<_>>()
+        caller_env.iter().map(|entry| lossy(entry)).collect::<Vec<_>>()
     });
-    assert_eq!(kept, callers, "byte for byte, in their order");
+    assert_eq!(kept, caller_env, "byte for byte, in their order");
     let names: Vec<String> =
         added.iter().map(|entry| lossy(entry.split(|byte| *byte == b'=').next().expect("a name"))).collect();
     let mut sorted = names.clone();
     sorted.sort();
-    let wanted = ["FENCING_TOKEN", "HELD", "KEY", "LEASE_MS", "TOKEN"];
-    assert_eq!(sorted, wanted.map(|name| format!("REDLOCK_RUN_{name}")));
+    let expected = ["FENCING_TOKEN", "HELD", "KEY", "LEASE_MS", "TOKEN"];
+    assert_eq!(sorted, expected.map(|name| format!("REDLOCK_RUN_{name}")));
     job.signal(SIGKILL);
-    child.wait().expect("our child");
+    child.wait().expect("the run's exit status");
 }
 
-/// A job that was started by an older run's job must not find that run's variables beside ours.
+/// The caller may itself be the job of another run, and have that run's variables.
 #[test]
-fn variables_of_ours_that_the_caller_had_are_replaced_not_doubled() {
+fn inherited_redlock_run_variables_are_replaced_not_duplicated() {
     let server = Server::start();
     let nest = Nest::new();
     let url = format!("REDLOCK_RUN_URL={}", server.url());
@@ -372,14 +372,14 @@ fn variables_of_ours_that_the_caller_had_are_replaced_not_doubled() {
     let arguments: [&[u8]; 6] = [PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"/bin/sleep", b"600"];
     let mut child = execute(&nest, &arguments, &given);
     let job = nest.one("sleep");
-    let seen = environment_of(&job);
+    let actual = environment_of(&job);
     for name in ["REDLOCK_RUN_KEY=", "REDLOCK_RUN_FENCING_TOKEN=", "REDLOCK_RUN_LEASE_MS="] {
-        let found: Vec<&Vec<u8>> = seen.iter().filter(|entry| entry.starts_with(name.as_bytes())).collect();
+        let found: Vec<&Vec<u8>> = actual.iter().filter(|entry| entry.starts_with(name.as_bytes())).collect();
         assert_eq!(found.len(), 1, "{name}");
     }
-    assert!(seen.contains(&b"REDLOCK_RUN_KEY=job".to_vec()));
+    assert!(actual.contains(&b"REDLOCK_RUN_KEY=job".to_vec()));
     job.signal(SIGKILL);
-    child.wait().expect("our child");
+    child.wait().expect("the run's exit status");
 }
 
 #[test]
@@ -394,20 +394,20 @@ fn an_empty_environment_is_enough() {
         b"--key",
         KEY.as_bytes(),
         b"--",
-        // Found without a PATH, where execvp(3) looks then.
+        // Without PATH, it is found in the default search path of execvp(3).
         b"sleep",
         b"600",
     ];
     let mut child = execute(&nest, &arguments, &[]);
     let job = nest.one("sleep");
-    let seen = environment_of(&job);
-    assert!(seen.iter().all(|entry| entry.starts_with(b"REDLOCK_RUN_")), "{seen:?}");
+    let actual = environment_of(&job);
+    assert!(actual.iter().all(|entry| entry.starts_with(b"REDLOCK_RUN_")), "{actual:?}");
     job.signal(SIGKILL);
-    child.wait().expect("our child");
+    child.wait().expect("the run's exit status");
 }
 
 #[test]
-fn arguments_are_byte_exact_also_empty_odd_long_and_many() {
+fn empty_binary_long_and_many_arguments_are_passed_unchanged() {
     let server = Server::start();
     let nest = Nest::new();
     let url = format!("REDLOCK_RUN_URL={}", server.url());
@@ -430,21 +430,22 @@ fn arguments_are_byte_exact_also_empty_odd_long_and_many() {
     let many: Vec<&[u8]> =
         job.iter().copied().chain(std::iter::repeat_n(b"many".as_slice(), 20_000)).collect();
     for job in [job, many] {
-        let ours: [&[u8]; 4] = [PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--"];
-        let mut child = execute(&nest, &[&ours, job.as_slice()].concat(), &[url.as_bytes()]);
+        let wrapper_args: [&[u8]; 4] = [PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--"];
+        let mut child = execute(&nest, &[&wrapper_args, job.as_slice()].concat(), &[url.as_bytes()]);
         let process = nest.one("tail");
-        let seen = fs::read(format!("/proc/{}/cmdline", process.pid)).expect("it lives");
-        let wanted: Vec<u8> = job.iter().flat_map(|argument| [argument, b"\0".as_slice()].concat()).collect();
-        assert!(seen == wanted, "{} bytes, not {}", seen.len(), wanted.len());
+        let actual = fs::read(format!("/proc/{}/cmdline", process.pid)).expect("a running process");
+        let expected: Vec<u8> =
+            job.iter().flat_map(|argument| [argument, b"\0".as_slice()].concat()).collect();
+        assert!(actual == expected, "{} bytes, not {}", actual.len(), expected.len());
         process.signal(SIGKILL);
-        child.wait().expect("our child");
+        child.wait().expect("the run's exit status");
         wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
     }
 }
 
-/// execvp(3) starts a shell for it, with a longer list of arguments.
+/// execvp(3) runs such a script with a shell, which needs a longer argument list.
 #[test]
-fn a_script_without_an_interpreter_line_gets_all_of_many_arguments() {
+fn a_script_without_a_shebang_gets_all_20000_arguments() {
     let server = Server::start();
     let nest = Nest::new();
     write_executable(&nest.dir().join("plain"), "echo $# \"$1\" \"$0\"\n", 0o755);
@@ -455,7 +456,7 @@ fn a_script_without_an_interpreter_line_gets_all_of_many_arguments() {
 }
 
 #[test]
-fn what_the_job_does_not_read_of_standard_input_is_there_for_the_next() {
+fn unread_standard_input_remains_for_the_next_command() {
     let server = Server::start();
     let line = "{ redlock-run --key job dd bs=4 count=1 status=none; cat; }";
     let run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
@@ -463,13 +464,13 @@ fn what_the_job_does_not_read_of_standard_input_is_there_for_the_next() {
 }
 
 #[test]
-fn the_job_is_in_the_callers_session_and_has_a_group_of_its_own_where_there_is_no_terminal() {
+fn without_a_terminal_the_job_has_its_own_group_in_the_callers_session() {
     let server = Server::start();
     let nest = Nest::new();
     let gate = Gate::new(&server);
     let mut run = sh(&server, &[], &format!("echo $$; {}", gate.wait())).in_dir(nest.dir()).spawn();
-    let job = run.job().stat().expect("it runs");
-    let wrapper = run.wrapper().stat().expect("it runs");
+    let job = run.job().stat().expect("a running process");
+    let wrapper = run.wrapper().stat().expect("a running process");
     assert_eq!(job.session, wrapper.session);
     assert_ne!(job.pgrp, wrapper.pgrp);
     gate.open();

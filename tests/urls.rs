@@ -1,10 +1,10 @@
-//! Where the Redis is: the forms of URLs, and who wins when several are given.
+//! Redis addresses: the accepted forms, and the precedence of their sources.
 
 use crate::support::jobs::{KEY, sh};
 use crate::support::{Run, Server};
 
 #[test]
-fn the_url_comes_from_the_option_then_our_variable_then_the_common_one() {
+fn precedence_is_the_option_then_redlock_run_url_then_redis_url() {
     let server = Server::start();
     let url = server.url();
     let dead = "unix:///no/such/socket";
@@ -15,7 +15,7 @@ fn the_url_comes_from_the_option_then_our_variable_then_the_common_one() {
 }
 
 #[test]
-fn urls_read_as_people_write_them() {
+fn all_common_address_forms_are_accepted() {
     let server = Server::start_on_port(&[]);
     let socket = server.socket().display().to_string();
     let port = server.port();
@@ -37,7 +37,7 @@ fn urls_read_as_people_write_them() {
 }
 
 #[test]
-fn a_socket_path_may_be_relative_and_hold_spaces_and_at_signs() {
+fn a_socket_path_may_be_relative_and_contain_spaces_and_at_signs() {
     let server = Server::start();
     for name in ["a b.sock", "redis@main.sock"] {
         let link = server.dir().join(name);
@@ -55,7 +55,7 @@ fn a_socket_path_may_be_relative_and_hold_spaces_and_at_signs() {
 }
 
 #[test]
-fn a_password_in_our_variable_may_hold_spaces() {
+fn a_password_in_redlock_run_url_may_contain_spaces() {
     let server = Server::start_on_port(&[]);
     server.redis.tell(&["ACL", "SETUSER", "default", "resetpass", ">my  own secret"]);
     let socket = server.socket();
@@ -75,7 +75,7 @@ fn another_database_is_used_when_the_url_names_one() {
     let script = "echo $$; sleep 600";
     let mut run = sh(&server, &["--url", &url], script).spawn();
     run.job();
-    assert!(!server.redis.exists(KEY), "not in database 0");
+    assert!(!server.redis.exists(KEY), "the lock must not be in database 0");
     let keyspace: String = server.redis.query(&["INFO", "keyspace"]);
     assert!(keyspace.contains("db3:"), "{keyspace}");
     // A lock of the same name in another database is another lock.

@@ -1,5 +1,4 @@
-//! Keys, addresses, passwords and notes mean the same wherever they come from, also in files as editors and shells save
-//! them.
+//! Keys, addresses, passwords and notes with the quotes, white space and encodings that editors and shells add.
 
 use std::fs;
 
@@ -20,15 +19,15 @@ fn saved_on_windows(text: &str) -> [Vec<u8>; 3] {
 }
 
 #[track_caller]
-fn ran(run: Run) {
+fn assert_runs(run: Run) {
     run.finish().stdout("ran\n").expect_status(0);
 }
 
-/// On another host, whose file has other line ends, it would be another lock.
+/// Otherwise hosts whose files have different line endings would use different locks.
 #[test]
-fn a_key_with_a_character_that_nobody_sees_is_64_and_the_character_is_named() {
+fn a_key_with_an_invisible_character_exits_64_and_names_it() {
     let server = Server::start();
-    for (key, named) in [
+    for (key, message) in [
         ("deploy\r", "ends with a carriage return, as from a file with Windows line ends"),
         ("deploy ", "ends with a space"),
         (" deploy", "begins with a space"),
@@ -40,16 +39,16 @@ fn a_key_with_a_character_that_nobody_sees_is_64_and_the_character_is_named() {
         ("\"deploy\"", "is enclosed in quotes"),
     ] {
         for args in [["--key", key, "--", "true"], ["acquire", "--ttl", "1m", key]] {
-            Run::on(&server, args).finish().stderr_contains(named).expect_status(64);
+            Run::on(&server, args).finish().stderr_contains(message).expect_status(64);
         }
     }
-    assert_eq!(server.redis.calls("eval"), 0, "nothing is taken");
-    ran(Run::on(&server, ["--key", "a \"quoted\" key", "--", "echo", "ran"]));
+    assert_eq!(server.redis.calls("eval"), 0, "no run may try to acquire a lock");
+    assert_runs(Run::on(&server, ["--key", "a \"quoted\" key", "--", "echo", "ran"]));
 }
 
-/// `docker run --env-file` gives values with the quotes and carriage returns of the file.
+/// `docker run --env-file` keeps the file's quotes and carriage returns in the values.
 #[test]
-fn quotes_and_white_space_around_a_variable_are_taken_off() {
+fn quotes_and_white_space_around_a_value_are_stripped() {
     let server = Server::start();
     let run = || Run::without_url(["--key", KEY, "--", "sh", "-c", "echo $REDLOCK_RUN_LEASE_MS"]);
     for quoted in ["\"VALUE\"", "'VALUE'", "VALUE\r", " \"VALUE\"\r", "\u{feff}VALUE"] {
@@ -57,30 +56,30 @@ fn quotes_and_white_space_around_a_variable_are_taken_off() {
         let run = run().env("REDLOCK_RUN_URL", value(&server.url())).env("REDLOCK_RUN_TTL", value("7s"));
         run.env("REDLOCK_RUN_WAIT", value("1m")).finish().stdout("7000\n").expect_status(0);
         let run = Run::without_url(["--key", KEY, "--", "echo", "ran"]);
-        ran(run.env("REDIS_URL", value(&server.url())));
-        ran(Run::without_url(["--url", &value(&server.url()), "--key", KEY, "--", "echo", "ran"]));
+        assert_runs(run.env("REDIS_URL", value(&server.url())));
+        assert_runs(Run::without_url(["--url", &value(&server.url()), "--key", KEY, "--", "echo", "ran"]));
     }
 }
 
 #[test]
-fn a_settings_file_and_a_password_file_are_read_as_editors_on_windows_save_them() {
+fn settings_and_password_files_may_use_windows_encodings() {
     let server = Server::start_with_password(PASSWORD);
     let file = server.dir().join("saved");
     let settings = format!("REDLOCK_RUN_URL={}\r\nREDLOCK_RUN_PASSWORD={PASSWORD}\r\n", server.url());
     for saved in saved_on_windows(&settings) {
         fs::write(&file, saved).expect("a file");
         let run = Run::without_url(["--key", KEY, "--", "echo", "ran"]);
-        ran(run.env("REDLOCK_RUN_CONFIG", &file));
+        assert_runs(run.env("REDLOCK_RUN_CONFIG", &file));
     }
     for saved in saved_on_windows(&format!("{PASSWORD}\r\n\r\n")) {
         fs::write(&file, saved).expect("a file");
-        ran(sh(&server, &["--password-file", file.to_str().expect("a path")], "echo ran"));
+        assert_runs(sh(&server, &["--password-file", file.to_str().expect("a path")], "echo ran"));
     }
-    ran(sh(&server, &[], "echo ran").env("REDLOCK_RUN_PASSWORD", format!("{PASSWORD}\r")));
+    assert_runs(sh(&server, &[], "echo ran").env("REDLOCK_RUN_PASSWORD", format!("{PASSWORD}\r")));
 }
 
 #[test]
-fn a_long_note_is_cut_and_keeps_to_one_line() {
+fn a_long_note_is_truncated_to_one_line_of_200_characters() {
     let server = Server::start();
     let note = format!("Mend it\n\n{}", "long ".repeat(100));
     let show = "redlock-run status --json job";
@@ -89,9 +88,9 @@ fn a_long_note_is_cut_and_keeps_to_one_line() {
         let outcome = run.env("REDLOCK_RUN_URL", server.url()).finish();
         let text = outcome.stdout_text();
         let state: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-        let seen = state["note"].as_str().expect("a note").to_owned();
-        outcome.check(seen.starts_with("Mend it long long"), "one line");
-        outcome.check(seen.chars().count() == 200, "200 characters");
+        let shown = state["note"].as_str().expect("a note").to_owned();
+        outcome.check(shown.starts_with("Mend it long long"), "one line");
+        outcome.check(shown.chars().count() == 200, "200 characters");
         outcome.stdout(&text).expect_status(0);
     }
 }

@@ -1,21 +1,23 @@
-//! Other versions and makers of Redis: a lock lives there as it does here. `make test-servers` runs much more on them.
+//! A lock's life cycle on other versions and implementations of Redis. `make test-servers` runs many more tests on
+//! them.
 
 use crate::support::jobs::{sh, whole_life};
 use crate::support::{Server, borrowed};
 
 #[test]
-fn a_lock_lives_on_each_of_them() {
+fn locking_works_on_each_server() {
     for name in borrowed::SERVERS {
-        let Some(program) = borrowed::server("a_lock_lives_on_each_of_them", name) else { continue };
+        let Some(program) = borrowed::server("locking_works_on_each_server", name) else { continue };
         let server = Server::start_program(&program, &[]);
         whole_life(&server, |options, script| sh(&server, options, script));
     }
 }
 
-/// With `no`, which was the default before 5.0, a script that has asked for the time may not write.
+/// With `lua-replicate-commands no`, the default before Redis 5.0, a script may not write after it calls TIME.
 #[test]
-fn redis_6_2_may_replicate_whole_scripts() {
-    let Some(program) = borrowed::server("redis_6_2_may_replicate_whole_scripts", "redis-6.2") else {
+fn locking_works_on_redis_6_2_with_script_replication() {
+    let Some(program) = borrowed::server("locking_works_on_redis_6_2_with_script_replication", "redis-6.2")
+    else {
         return;
     };
     let server = Server::start_program(&program, &["--lua-replicate-commands", "no"]);
