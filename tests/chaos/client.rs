@@ -1,4 +1,4 @@
-//! A client: it starts one `redlock-run` after the other, each with options and a fate of its own.
+//! A client starts one `redlock-run` after another with random options, and sends some of them KILL or TERM.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +20,7 @@ use crate::support::jobs::KEY;
 use crate::support::program::{is_to_end, own_file};
 use crate::support::rng::Rng;
 
-/// The longest lease that clients ask for, in milliseconds, and the shortest.
+/// The range of lease times that clients request, in milliseconds.
 pub(crate) const LONGEST_TTL: u64 = 3000;
 const SHORTEST_TTL: u64 = 2000;
 
@@ -28,40 +28,40 @@ const SHORTEST_TTL: u64 = 2000;
 const LIMIT: Duration = Duration::from_secs(40);
 
 /// What all clients of a round share.
-pub(crate) struct Surroundings {
-    /// The file under test.
+pub(crate) struct Context {
+    /// The program under test.
     pub(crate) program: String,
-    /// For each node the URLs of the ways to it.
+    /// The URLs of each node.
     pub(crate) nodes: Vec<[String; 3]>,
-    /// Where the jobs write.
+    /// The jobs' shared stdout.
     pub(crate) log: File,
-    /// Where the runs write what they say.
+    /// The directory for the runs' stderr files.
     pub(crate) dir: PathBuf,
     /// The next run's number.
     pub(crate) next: AtomicUsize,
-    /// No run is started any more.
+    /// No run starts after this time.
     pub(crate) end: Moment,
 }
 
-/// A run that is over.
+/// A finished run.
 pub(crate) struct Run {
     pub(crate) number: usize,
     pub(crate) options: String,
     pub(crate) from: Moment,
     pub(crate) until: Moment,
-    /// It was sent this.
+    /// The signal that the client sent to it.
     pub(crate) signal: Option<Signal>,
-    /// `None`: it did not end by itself.
+    /// `None` if it did not exit within `LIMIT`.
     pub(crate) status: Option<ExitStatus>,
 }
 
 /// Starts runs until the round's end.
-pub(crate) fn live(around: &Surroundings, mut rng: Rng) -> Vec<Run> {
+pub(crate) fn run_until_end(context: &Context, mut rng: Rng) -> Vec<Run> {
     let mut runs = Vec::new();
-    while !around.end.left().is_zero() && !is_to_end() {
-        let run = run(around, &mut rng);
+    while !context.end.left().is_zero() && !is_to_end() {
+        let run = run(context, &mut rng);
         if run.status.is_none_or(|status| !status.success()) {
-            // It comes back later, as others do who did not get the lock. Nothing is waited for.
+            // Back off for a random time, as a real client would after a failure.
             thread::sleep(millis(rng.number(0..200)));
         }
         runs.push(run);
@@ -69,10 +69,10 @@ pub(crate) fn live(around: &Surroundings, mut rng: Rng) -> Vec<Run> {
     runs
 }
 
-fn run(around: &Surroundings, rng: &mut Rng) -> Run {
-    let number = around.next.fetch_add(1, Ordering::Relaxed);
+fn run(context: &Context, rng: &mut Rng) -> Run {
+    let number = context.next.fetch_add(1, Ordering::Relaxed);
     let mut options = vec![format!("--ttl={}ms", rng.number(SHORTEST_TTL..LONGEST_TTL + 1))];
-    options.extend(around.nodes.iter().map(|ways| format!("--url={}", rng.one_of(&ways.each_ref()))));
+    options.extend(context.nodes.iter().map(|urls| format!("--url={}", rng.one_of(&urls.each_ref()))));
     let waits = rng.chance(70).then(|| format!("--wait={}ms", rng.number(50..4000)));
     options.push(waits.unwrap_or_else(|| "--nonblock".into()));
     options.push(format!("--command-timeout={}ms", rng.one_of(&[100, 200, 1000])));
@@ -80,22 +80,22 @@ fn run(around: &Surroundings, rng: &mut Rng) -> Run {
         0..60 => rng.number(0..10),
         60..90 => rng.number(10..100),
         90..98 => rng.number(100..300),
-        // Longer than it takes until the first renewal.
+        // Long enough to need a renewal.
         _ => rng.number(800..1500),
     };
-    let strike =
+    let planned_signal =
         rng.chance(4).then(|| (rng.one_of(&[Signal::SIGKILL, Signal::SIGTERM]), millis(rng.number(0..300))));
 
-    let mut command = Command::new(&around.program);
+    let mut command = Command::new(&context.program);
     command.args(&options).args(["-v", "--key", KEY, "--note", &number.to_string(), "--"]);
     command.args([&own_file(), JOB, &number.to_string(), &length.to_string()]);
     command.env_clear().env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null());
-    command.stdout(around.log.try_clone().expect("a second handle"));
-    command.stderr(File::create(file_of(&around.dir, number)).expect("a file"));
+    command.stdout(context.log.try_clone().expect("a second handle"));
+    command.stderr(File::create(stderr_path(&context.dir, number)).expect("a file"));
     let from = Moment::now();
     let mut child = command.spawn().expect("the program under test to start");
-    let mut status = strike.and_then(|(_, after)| status_within(&mut child, after));
-    let signal = strike.filter(|_| status.is_none()).map(|(signal, _)| signal);
+    let mut status = planned_signal.and_then(|(_, after)| status_within(&mut child, after));
+    let signal = planned_signal.filter(|_| status.is_none()).map(|(signal, _)| signal);
     if let Some(signal) = signal {
         let _ = kill(Pid::from_raw(child.id().cast_signed()), signal);
     }
@@ -107,14 +107,14 @@ fn run(around: &Surroundings, rng: &mut Rng) -> Run {
     Run { number, options: options.join(" "), from, until: Moment::now(), signal, status }
 }
 
-/// Where the run with this number says what it has to say.
-pub(crate) fn file_of(dir: &Path, number: usize) -> PathBuf {
+/// The stderr file of run `number`.
+pub(crate) fn stderr_path(dir: &Path, number: usize) -> PathBuf {
     dir.join(format!("run-{number}"))
 }
 
 /// The status of `child`, if it ends within `limit`.
 fn status_within(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
-    // SAFETY: pidfd_open(2) touches no memory, and returns a descriptor that nobody else has.
+    // SAFETY: pidfd_open(2) touches no memory, and returns a new descriptor.
     let end = unsafe {
         match libc::syscall(libc::SYS_pidfd_open, child.id(), 0) {
             fd @ 0.. => OwnedFd::from_raw_fd(i32::try_from(fd).expect("a descriptor")),

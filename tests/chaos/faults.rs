@@ -1,4 +1,4 @@
-//! What can happen to the nodes of a round, and when it does.
+//! The faults of nodes, and their random schedule.
 
 use std::thread;
 use std::time::Duration;
@@ -10,42 +10,42 @@ use crate::support::Mode;
 use crate::support::program::is_to_end;
 use crate::support::rng::Rng;
 
-/// Something that can be wrong with a node.
+/// A fault of one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fault {
-    /// What `FAULT=` and the story of a round call it.
+    /// The name in `FAULT=` and in the timeline.
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    /// How long it lasts at least and at most (ms).
+    /// The minimum and maximum duration (ms).
     lasts: (u64, u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Kind {
-    /// The server is killed, and started again with its memory.
+    /// The server is killed, and restarts with its data.
     Crash,
-    /// The server is killed, and started again without its memory.
-    Amnesia,
+    /// The server is killed, and restarts without its data.
+    DataLoss,
     /// The server is stopped.
     Freeze,
-    /// The way to it is disturbed.
+    /// The node's proxies inject a network fault.
     Network(Mode),
 }
 
-const fn fault(name: &'static str, kind: Kind, least: u64, most: u64) -> Fault {
-    Fault { name, kind, lasts: (least, most) }
+const fn fault(name: &'static str, kind: Kind, min: u64, max: u64) -> Fault {
+    Fault { name, kind, lasts: (min, max) }
 }
 
-const fn network(name: &'static str, mode: Mode, most: u64) -> Fault {
-    fault(name, Kind::Network(mode), 0, most)
+const fn network(name: &'static str, mode: Mode, max: u64) -> Fault {
+    fault(name, Kind::Network(mode), 0, max)
 }
 
-/// All faults; those that stand twice are twice as frequent.
+/// All faults. Those that are listed twice occur twice as often.
 pub(crate) const FAULTS: [Fault; 13] = [
     fault("crash", Kind::Crash, 0, 800),
     fault("crash", Kind::Crash, 0, 800),
-    // Away until no lease can be left that it knew of.
-    fault("amnesia", Kind::Amnesia, LONGEST_TTL, LONGEST_TTL + 100),
+    // The node stays down until every lease that it granted has expired.
+    fault("amnesia", Kind::DataLoss, LONGEST_TTL, LONGEST_TTL + 100),
     fault("freeze", Kind::Freeze, 0, 2500),
     fault("freeze", Kind::Freeze, 0, 2500),
     network("reset", Mode::Reset, 500),
@@ -58,49 +58,50 @@ pub(crate) const FAULTS: [Fault; 13] = [
     network("overtaking", Mode::Overtake(Duration::from_millis(400)), 2500),
 ];
 
-/// What must not happen (`PLANT=forgetful`): the lock is gone while its holder counts on it.
-pub(crate) const FORGETFUL: Fault = fault("forgetful", Kind::Amnesia, 0, 50);
+/// A deliberate violation (`PLANT=forgetful`): a node returns without its data while a holder still relies on its lease.
+pub(crate) const FORGETFUL: Fault = fault("forgetful", Kind::DataLoss, 0, 50);
 
-/// Longest time between two strikes (ms).
-const CALM: u64 = 600;
+/// The longest time between two faults (ms).
+const MAX_GAP: u64 = 600;
 
-/// In so many of 100 cases a node is struck although the lock needs it for a majority.
-const WORSE: u64 = 12;
+/// The chance that a fault is injected even if it leaves no healthy majority.
+const BREAK_QUORUM_PERCENT: u64 = 12;
 
-/// Strikes nodes and heals them until `end`. Then nothing is wrong any more.
-pub(crate) fn rage(nodes: &mut [Node], faults: &[Fault], end: Moment, rng: &mut Rng) {
+/// Injects faults and heals nodes until `end`, then heals all nodes.
+pub(crate) fn inject_until(nodes: &mut [Node], faults: &[Fault], end: Moment, rng: &mut Rng) {
     let mut next = Moment::now();
     while !end.left().is_zero() && !is_to_end() {
         for node in nodes.iter_mut() {
-            if node.trouble.is_some_and(|trouble| trouble.until.left().is_zero()) {
+            if node.outage.is_some_and(|outage| outage.until.left().is_zero()) {
                 node.heal();
             }
         }
         if next.left().is_zero() {
             let fault = rng.one_of(faults);
             if let Some(node) = victim(nodes, fault, rng) {
-                let (least, most) = fault.lasts;
-                node.strike(fault, Duration::from_millis(rng.number(least..most)));
+                let (min, max) = fault.lasts;
+                node.inject(fault, Duration::from_millis(rng.number(min..max)));
             }
-            next = Moment::now() + Duration::from_millis(rng.number(0..CALM));
+            next = Moment::now() + Duration::from_millis(rng.number(0..MAX_GAP));
         }
-        let due = nodes.iter().filter_map(|node| node.trouble).map(|trouble| trouble.until);
+        let due = nodes.iter().filter_map(|node| node.outage).map(|outage| outage.until);
         thread::sleep(due.fold(next.min(end), Moment::min).left());
     }
     nodes.iter_mut().for_each(Node::heal);
 }
 
-/// A node that is well, unless too many others are not.
+/// Picks a healthy node, unless too many nodes have a fault already.
 fn victim<'a>(nodes: &'a mut [Node], fault: Fault, rng: &mut Rng) -> Option<&'a mut Node> {
-    let most = if rng.chance(WORSE) { nodes.len() } else { (nodes.len() - 1) / 2 };
-    let ill: Vec<Kind> =
-        nodes.iter().filter_map(|node| node.trouble).map(|trouble| trouble.fault.kind).collect();
-    // While one node forgets, all others have to remember the fencing tokens.
-    let would_forget = ill.contains(&Kind::Amnesia) || fault.kind == Kind::Amnesia && !ill.is_empty();
-    if ill.len() >= most || would_forget {
+    let max = if rng.chance(BREAK_QUORUM_PERCENT) { nodes.len() } else { (nodes.len() - 1) / 2 };
+    let active: Vec<Kind> =
+        nodes.iter().filter_map(|node| node.outage).map(|outage| outage.fault.kind).collect();
+    // While one node loses its data, all others must stay healthy to preserve the fencing tokens.
+    let could_lose_tokens =
+        active.contains(&Kind::DataLoss) || fault.kind == Kind::DataLoss && !active.is_empty();
+    if active.len() >= max || could_lose_tokens {
         return None;
     }
-    let mut well: Vec<&mut Node> = nodes.iter_mut().filter(|node| node.trouble.is_none()).collect();
-    rng.shuffle(&mut well);
-    well.pop()
+    let mut healthy: Vec<&mut Node> = nodes.iter_mut().filter(|node| node.outage.is_none()).collect();
+    rng.shuffle(&mut healthy);
+    healthy.pop()
 }

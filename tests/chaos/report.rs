@@ -1,26 +1,26 @@
-//! What is printed.
+//! The summary of all rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::judge::Verdict;
 use crate::round::Round;
+use crate::verdict::Verdict;
 
-/// What may have to do with a violation: some time before and after it.
+/// How much of the timeline is printed before and after a violation.
 const BEFORE: Duration = Duration::from_secs(2);
 const AFTER: Duration = Duration::from_millis(100);
 
-/// The sum of all rounds so far.
+/// The totals of all rounds so far.
 #[derive(Default)]
 pub(crate) struct Report {
     pub(crate) jobs: u64,
     pub(crate) violations: usize,
-    /// What was seen, and how often with each number of nodes.
+    /// Each counter, by number of nodes.
     rows: BTreeMap<String, BTreeMap<usize, usize>>,
 }
 
 impl Report {
-    /// Adds a round, and tells at once of what was wrong in it.
+    /// Adds a round to the totals, and prints its violations.
     pub(crate) fn add(&mut self, round: &Round, verdict: &Verdict) {
         let size = round.nodes.len();
         self.jobs += round.jobs.len() as u64;
@@ -32,11 +32,11 @@ impl Report {
             println!("VIOLATION with {size} nodes: {}", violation.what);
         }
         if let Some(first) = verdict.violations.first() {
-            println!("{}", round.story(first.from - BEFORE, first.until + AFTER));
+            println!("{}", round.timeline(first.from - BEFORE, first.until + AFTER));
         }
     }
 
-    /// The table and the sum.
+    /// Prints the table and the totals.
     pub(crate) fn show(&self) {
         let sizes: BTreeSet<usize> = self.rows.values().flat_map(BTreeMap::keys).copied().collect();
         let line = |what: &str, numbers: Vec<usize>| {

@@ -1,11 +1,11 @@
-//! One round: fresh nodes, ten clients that want the same lock, and faults. What it leaves is the evidence.
+//! One round: fresh nodes, ten clients that compete for one lock, and faults.
 
 use std::fs::{self, File};
 use std::sync::atomic::AtomicUsize;
 use std::thread;
 use std::time::Duration;
 
-use crate::client::{self, Run, Surroundings, file_of};
+use crate::client::{self, Context, Run, stderr_path};
 use crate::faults;
 use crate::job::{self, Job};
 use crate::moment::Moment;
@@ -13,17 +13,16 @@ use crate::node::Node;
 use crate::settings::Settings;
 use crate::support::rng::Rng;
 
-/// How many want the lock at once.
 const CLIENTS: u64 = 10;
 
-/// How long they start runs. Short, since a lock that was left can only be found at the end.
+/// How long the clients keep starting runs. It is short, because a leftover lock can only be detected at the end.
 const LENGTH: Duration = Duration::from_secs(5);
 
-/// Everything that a round leaves.
+/// The record of a finished round.
 pub(crate) struct Round {
-    /// All are well again, and nobody uses them any more.
+    /// All are healthy again, and no longer in use.
     pub(crate) nodes: Vec<Node>,
-    /// By their numbers.
+    /// Indexed by run number.
     pub(crate) runs: Vec<Run>,
     /// In the order in which they began.
     pub(crate) jobs: Vec<Job>,
@@ -31,14 +30,14 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Plays the round with this number over so many nodes.
+    /// Plays round `number` with `size` nodes.
     pub(crate) fn play(settings: &Settings, number: u64, size: u64) -> Self {
         let mut nodes: Vec<Node> = (0..size).map(Node::start).collect();
         let dir = nodes[0].server.dir().to_owned();
         let began = Moment::now();
-        let around = Surroundings {
+        let context = Context {
             program: settings.program.clone(),
-            nodes: nodes.iter().map(Node::ways).collect(),
+            nodes: nodes.iter().map(Node::urls).collect(),
             log: File::options().create(true).append(true).open(dir.join("jobs")).expect("a file"),
             dir,
             next: AtomicUsize::new(0),
@@ -46,37 +45,38 @@ impl Round {
         };
         let rng = |stream| Rng::new(settings.seed, stream | size << 8 | number << 16);
         let mut runs: Vec<Run> = thread::scope(|scope| {
-            let around = &around;
-            let clients: Vec<_> =
-                (0..CLIENTS).map(|client| scope.spawn(move || client::live(around, rng(client)))).collect();
-            faults::rage(&mut nodes, &settings.faults, around.end, &mut rng(CLIENTS));
+            let context = &context;
+            let clients: Vec<_> = (0..CLIENTS)
+                .map(|client| scope.spawn(move || client::run_until_end(context, rng(client))))
+                .collect();
+            faults::inject_until(&mut nodes, &settings.faults, context.end, &mut rng(CLIENTS));
             clients.into_iter().flat_map(|client| client.join().expect("a client")).collect()
         });
         runs.sort_by_key(|run| run.number);
-        let jobs = job::read(&fs::read_to_string(around.dir.join("jobs")).expect("the log"));
+        let jobs = job::read(&fs::read_to_string(context.dir.join("jobs")).expect("the log"));
         Self { nodes, runs, jobs, began }
     }
 
-    /// What happened between `from` and `until`, for whoever has to explain it.
-    pub(crate) fn story(&self, from: Moment, until: Moment) -> String {
+    /// The events between `from` and `until`, one per line.
+    pub(crate) fn timeline(&self, from: Moment, until: Moment) -> String {
         let mut events = Vec::new();
         for run in &self.runs {
-            let said =
-                fs::read_to_string(file_of(self.nodes[0].server.dir(), run.number)).unwrap_or_default();
-            let said = said.trim_end().replace('\n', "\n               ");
+            let stderr =
+                fs::read_to_string(stderr_path(self.nodes[0].server.dir(), run.number)).unwrap_or_default();
+            let stderr = stderr.trim_end().replace('\n', "\n               ");
             let signal = run.signal.map(|signal| format!("{signal}, ")).unwrap_or_default();
-            let status = run.status.map_or_else(|| "no end".into(), |status| status.to_string());
+            let status = run.status.map_or_else(|| "timed out".into(), |status| status.to_string());
             events.push((run.from, format!("run {} starts: {}", run.number, run.options)));
-            events.push((run.until, format!("run {} is over: {signal}{status}; {said}", run.number)));
+            events.push((run.until, format!("run {} ends: {signal}{status}; {stderr}", run.number)));
         }
         for Job { run, fencing, first, last } in &self.jobs {
             events.push((*first, format!("JOB {run} begins with fencing token {fencing}")));
-            events.push((*last, format!("JOB {run} is alive for the last time")));
+            events.push((*last, format!("JOB {run} writes its last heartbeat")));
         }
         for (number, node) in self.nodes.iter().enumerate() {
-            for trouble in &node.past {
-                events.push((trouble.from, format!("node {number}: {}", trouble.fault.name)));
-                events.push((trouble.until, format!("node {number} is well")));
+            for outage in &node.past_outages {
+                events.push((outage.from, format!("node {number}: {}", outage.fault.name)));
+                events.push((outage.until, format!("node {number} has recovered")));
             }
         }
         events.retain(|(at, _)| (from..=until).contains(at));

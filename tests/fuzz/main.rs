@@ -1,5 +1,5 @@
-//! Changed inputs for everything that reads what others have written: replies of Redis, the value at a key, addresses,
-//! durations, the settings file. Whatever comes, nothing may panic; and an address never shows its password.
+//! Feeds mutated inputs to the parsers of external data: Redis replies, lock values, addresses, durations and
+//! the settings file. No input may cause a panic, and a printed address must never show its password.
 //!
 //! `make fuzz TIME=600`, or `cargo test --test fuzz`, which takes two seconds. From the environment:
 //!
@@ -8,9 +8,9 @@
 //! | `TIME` | 2 | seconds, shared by the targets |
 //! | `SEED` | random | printed first |
 //! | `TARGET` | all | only this one |
-//! | `PLANT` | | `panic`: each target panics at the next input that has the byte `!` twice. It must be found |
+//! | `PLANT` | | `panic`: each target panics on an input that contains `!!`. The fuzzer must find one |
 
-#[allow(dead_code, unused_imports)] // The tests use all of it.
+#[allow(dead_code, unused_imports)] // This program uses only some of the helpers.
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -30,7 +30,7 @@ use redlock_run::{duration, escape};
 use support::program;
 use support::rng::Rng;
 
-/// Something that reads, and what it reads on good days.
+/// A parser, and the example inputs to mutate.
 struct Target {
     name: &'static str,
     examples: &'static [&'static str],
@@ -124,7 +124,7 @@ fn address(bytes: &[u8]) {
         Ok(address) => format!("{address}"),
         Err(error) => format!("{error} {}", error.hint()),
     };
-    // Where it still stands behind a user's colon, nowhere else, and not in the path of a socket.
+    // After mutation, the secret is still a password only if it occurs once, between `:` and `@`, and not in a socket path.
     let has_password = text.contains(":S3cret@") && text.matches("S3cret").count() == 1;
     let has_password = has_password && !text.starts_with(['/', '.']);
     assert!(!has_password || !shown.contains("S3cret"), "{text:?}: {shown}");
@@ -137,8 +137,8 @@ fn length(bytes: &[u8]) {
 }
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if !program::is_wanted("fuzz", &words.iter().map(String::as_str).collect::<Vec<_>>()) {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if !program::is_wanted("fuzz", &args.iter().map(String::as_str).collect::<Vec<_>>()) {
         return ExitCode::SUCCESS;
     }
     let number = |name| program::number(name).unwrap_or_else(|error| panic!("{error}"));
@@ -146,15 +146,15 @@ fn main() -> ExitCode {
     println!("fuzz: SEED={seed}");
     let wanted = |target: &&Target| program::text("TARGET").is_none_or(|name| name == target.name);
     let targets: Vec<&Target> = TARGETS.iter().filter(wanted).collect();
-    let share = Duration::from_secs(number("TIME").unwrap_or(2))
-        / u32::try_from(targets.len().max(1)).expect("a few");
+    let time_per_target = Duration::from_secs(number("TIME").unwrap_or(2))
+        / u32::try_from(targets.len().max(1)).expect("a small number");
     let planted = program::text("PLANT").as_deref() == Some("panic");
     set_hook(Box::new(|panic| println!("{panic}")));
     let mut failed = false;
     for (stream, target) in (0..).zip(targets) {
         let (mut rng, began, mut tried) = (Rng::new(seed, stream), Instant::now(), 0_u64);
-        while began.elapsed() < share {
-            let input = change(&mut rng, target.examples);
+        while began.elapsed() < time_per_target {
+            let input = mutate(&mut rng, target.examples);
             tried += 1;
             let read = || {
                 assert!(!planted || !input.windows(2).any(|pair| pair == b"!!"), "planted");
@@ -171,9 +171,9 @@ fn main() -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// One of the examples with a few changes.
-fn change(rng: &mut Rng, examples: &[&str]) -> Vec<u8> {
-    const ODD: [&[u8]; 12] = [
+/// A random example with one to seven mutations.
+fn mutate(rng: &mut Rng, examples: &[&str]) -> Vec<u8> {
+    const FRAGMENTS: [&[u8]; 12] = [
         b"!",
         b"-1",
         b"99999999999999999999",
@@ -190,11 +190,11 @@ fn change(rng: &mut Rng, examples: &[&str]) -> Vec<u8> {
     let mut input = rng.one_of(examples).as_bytes().to_vec();
     for _ in 0..rng.number(1..8) {
         let length = input.len() as u64;
-        let mut place = || usize::try_from(rng.number(0..length + 1)).expect("an index");
-        let (one, other) = (place(), place());
+        let mut position = || usize::try_from(rng.number(0..length + 1)).expect("an index");
+        let (one, other) = (position(), position());
         let (from, to) = (one.min(other), one.max(other));
         match rng.number(0..5) {
-            0 => drop(input.splice(from..from, rng.one_of(&ODD).iter().copied())),
+            0 => drop(input.splice(from..from, rng.one_of(&FRAGMENTS).iter().copied())),
             1 => drop(input.drain(from..to.min(from + 8))),
             2 if from < input.len() => input[from] = u8::try_from(rng.number(0..256)).expect("a byte"),
             3 => {

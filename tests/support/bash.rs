@@ -1,4 +1,4 @@
-//! An interactive shell in a terminal, with a person's typing.
+//! An interactive shell in a terminal, which a test types into.
 
 use std::path::Path;
 use std::process::ExitStatus;
@@ -9,12 +9,12 @@ use super::run::Run;
 use super::server::Server;
 use super::wait::{SOON, wait_until};
 
-/// What the shell prints when it is ready; no test's command prints it.
+/// No test's command prints this.
 const PROMPT: &str = "ready> ";
 
 /// `bash` on a pty, at its prompt.
 pub(crate) struct Bash {
-    /// The terminal, for keys and for what is shown.
+    /// The terminal, for sending keys and reading output.
     pub(crate) pty: Pty,
 }
 
@@ -24,7 +24,7 @@ impl Bash {
         Self::start_in(server, server.dir())
     }
 
-    /// The same in `dir`.
+    /// Like `start`, with `dir` as the working directory.
     pub(crate) fn start_in(server: &Server, dir: &Path) -> Self {
         let run = Run::of("bash", ["--norc", "--noprofile", "-i"])
             .env("REDLOCK_RUN_URL", server.url())
@@ -41,7 +41,7 @@ impl Bash {
     pub(crate) fn type_line(&mut self, line: &str) {
         self.pty.write(line);
         self.pty.write("\n");
-        // The echo, so that later patterns meet output only.
+        // Consume the echo, so that later patterns match only the command's output.
         self.pty.read_until("\n");
     }
 
@@ -70,7 +70,7 @@ impl Bash {
         });
     }
 
-    /// Whether the terminal is the shell's own again, as it must be at every prompt.
+    /// Whether the shell is the terminal's foreground group, as it must be at every prompt.
     #[track_caller]
     pub(crate) fn owns_the_terminal(&self) -> bool {
         let shell = self.pty.leader().stat().expect("the shell runs");

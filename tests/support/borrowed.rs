@@ -1,21 +1,20 @@
-//! What tests borrow from conda-forge, with micromamba, and from Debian: fetched once, kept under the target directory.
-//! Tests that need something of it say so and pass where it cannot be had.
+//! Programs that tests download from conda-forge (with micromamba) and Debian, cached under the target
+//! directory. If a download is not available, the tests that need it print a skip message and pass.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The servers that tests run on besides this machine's, by the names under which `REDIS_SERVER` asks for them: one of
-/// the oldest that are supported, the newest, and Valkey.
+/// The servers that `REDIS_SERVER=borrowed:NAME` can select: the oldest supported Redis, the newest, and Valkey.
 pub(crate) const SERVERS: [&str; 3] = ["redis-6.2", "redis-8.8", "valkey-9.0"];
 
-/// One of [`SERVERS`]; else says that `test` was skipped.
+/// The path of one of [`SERVERS`]. If it is not available, reports `test` as skipped.
 pub(crate) fn server(test: &str, name: &str) -> Option<PathBuf> {
     let (program, version) = match name {
         "redis-6.2" => ("redis-server", "6.2.6"),
         "redis-8.8" => ("redis-server", "8.8.0"),
         "valkey-9.0" => ("valkey-server", "9.0.3"),
-        _ => panic!("REDIS_SERVER is {name:?}; these can be borrowed: {SERVERS:?}"),
+        _ => panic!("REDIS_SERVER is {name:?}; expected one of: {SERVERS:?}"),
     };
     let home = home(name);
     let server = home.join("bin").join(program);
@@ -28,12 +27,13 @@ pub(crate) fn server(test: &str, name: &str) -> Option<PathBuf> {
     };
     let found = once(&home, works, install);
     if !found {
-        println!("{test}: skipped, since {name} is not to be had from conda-forge with micromamba");
+        println!("{test}: skipped, since {name} cannot be installed from conda-forge with micromamba");
     }
     found.then_some(server)
 }
 
-/// Debian's cron, which is not installed, since it would start by itself; else says that `test` was skipped.
+/// The path of Debian's cron. It is only unpacked, because installing it would start it. If it is not
+/// available, reports `test` as skipped.
 pub(crate) fn cron(test: &str) -> Option<PathBuf> {
     let home = home("cron");
     let program = home.join("usr/sbin/cron");
@@ -43,18 +43,18 @@ pub(crate) fn cron(test: &str) -> Option<PathBuf> {
     };
     let found = once(&home, || program.exists(), download);
     if !found {
-        println!("{test}: skipped, since Debian's package cron is not to be had");
+        println!("{test}: skipped, since Debian's package cron cannot be downloaded");
     }
     found.then_some(program)
 }
 
-/// Where `name` is kept.
+/// The cache directory for `name`.
 pub(crate) fn home(name: &str) -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(name)
 }
 
-/// Whether what lies in `home` works, after `make` if need be. Another test process may be at it too:
-/// whoever is late finds it done.
+/// Runs `make` unless the installation in `home` works already, and returns whether it works. A file lock
+/// keeps two test processes from installing at the same time.
 pub(crate) fn once(home: &Path, works: impl Fn() -> bool, make: impl FnOnce() -> bool) -> bool {
     if works() {
         return true;
@@ -66,7 +66,7 @@ pub(crate) fn once(home: &Path, works: impl Fn() -> bool, make: impl FnOnce() ->
     works() || make() && works()
 }
 
-/// Whether `command` ends well; its output is thrown away.
+/// Whether `command` exits with 0. Its output is discarded.
 pub(crate) fn succeeds(command: &mut Command) -> bool {
     command.output().is_ok_and(|output| output.status.success())
 }

@@ -1,15 +1,15 @@
-//! Looking into Redis from outside: one fresh connection per question, so that idle cuts,
-//! restarts and killed clients never concern the test itself.
+//! The tests' own Redis client. Each query opens a new connection, so idle timeouts, restarts and
+//! `CLIENT KILL` do not affect the test itself.
 
 use std::fmt::{Debug, Write as _};
 use std::time::Duration;
 
 use redis::{Connection, FromRedisValue, RedisResult, ToRedisArgs};
 
-/// A stopped server must fail a question, not hang the test.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Makes a query to a stopped server fail instead of hanging the test.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a server listens and how the test itself signs in.
+/// A server's URL and password.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     url: String,
@@ -22,11 +22,11 @@ impl Client {
         Self { url, password }
     }
 
-    /// A connection of the test's own, signed in.
+    /// Opens an authenticated connection.
     pub(crate) fn connect(&self) -> RedisResult<Connection> {
         let client = redis::Client::open(self.url.as_str())?;
-        let mut connection = client.get_connection_with_timeout(ANSWER_WITHIN)?;
-        connection.set_read_timeout(Some(ANSWER_WITHIN))?;
+        let mut connection = client.get_connection_with_timeout(TIMEOUT)?;
+        connection.set_read_timeout(Some(TIMEOUT))?;
         if let Some(password) = &self.password {
             redis::cmd("AUTH").arg(password).exec(&mut connection)?;
         }
@@ -36,9 +36,8 @@ impl Client {
     /// Sends one command and returns the reply, errors included.
     pub(crate) fn try_query<T: FromRedisValue>(&self, words: &[impl ToRedisArgs]) -> RedisResult<T> {
         let query = || redis::Cmd::new().arg(words).query(&mut self.connect()?);
-        // A socket with a timeout may be interrupted (EINTR) without a fault of anybody: a child's end is
-        // told to the thread that started it, or, while that has all signals blocked to start another, to
-        // any other thread of the process.
+        // Retry on EINTR, which a socket with a timeout can get from another test's SIGCHLD. That signal normally goes to
+        // the thread that started the child, but to any thread while that one blocks signals to spawn.
         loop {
             match query() {
                 Err(error) if error.to_string().contains("Interrupted system call") => {}
@@ -77,21 +76,21 @@ impl Client {
         self.query(&["PTTL", key])
     }
 
-    /// How often clients have sent the command `name` (scripts count as `eval`, and what they
-    /// call inside counts too: ask for commands that no script uses).
+    /// How often the server has executed the command `name`. A script counts as `eval`, and the commands
+    /// inside it count too: to count clients' requests, choose a command that no script uses.
     #[track_caller]
     pub(crate) fn calls(&self, name: &str) -> u64 {
         let info: String = self.query(&["INFO", "commandstats"]);
-        let head = format!("cmdstat_{name}:calls=");
+        let prefix = format!("cmdstat_{name}:calls=");
         info.lines()
-            .find_map(|line| line.strip_prefix(&head))
+            .find_map(|line| line.strip_prefix(&prefix))
             .and_then(|rest| rest.split(',').next())
             .map_or(0, |count| count.parse().expect("a count"))
     }
 
     /// Every key with its type, expiry and value, for the message of a failing test.
     pub(crate) fn keys(&self) -> String {
-        self.try_keys().unwrap_or_else(|error| format!("  (not to be read: {error})\n"))
+        self.try_keys().unwrap_or_else(|error| format!("  (cannot read the keys: {error})\n"))
     }
 
     fn try_keys(&self) -> RedisResult<String> {

@@ -3,7 +3,7 @@
 use super::server::{Server, free_port};
 use super::wait::{SOON, wait_until};
 
-/// The masters in the order of their slots; replicas behind them.
+/// The masters in the order of their slots, then the replicas.
 pub(crate) struct Cluster {
     pub(crate) servers: Vec<Server>,
 }
@@ -12,7 +12,7 @@ pub(crate) struct Cluster {
 const SLOTS: [u16; 4] = [0, 5461, 10923, 16384];
 
 impl Cluster {
-    /// Masters, and so many replicas: the first one of the first master and so on.
+    /// Starts three masters and `replicas` replicas. Replica n replicates master n.
     pub(crate) fn start(replicas: usize) -> Self {
         let servers: Vec<Server> = (0..3 + replicas).map(|_| start()).collect();
         let address = |server: &Server| {
@@ -23,8 +23,8 @@ impl Cluster {
         Self::join(servers, &addresses)
     }
 
-    /// Makes a cluster of servers, each with its host, port and second port: three masters, then the replica of the first
-    /// one and so on.
+    /// Joins `servers` into a cluster: three masters, then their replicas in the same order. `addresses` has
+    /// the host, port and bus port of each.
     pub(crate) fn join(servers: Vec<Server>, addresses: &[[String; 3]]) -> Self {
         let replicas = servers.len() - 3;
         let first = &servers[0];
@@ -44,15 +44,15 @@ impl Cluster {
         for replica in 0..replicas {
             let master: String = cluster.servers[replica].redis.query(&["CLUSTER", "MYID"]);
             cluster.servers[3 + replica].redis.tell(&["CLUSTER", "REPLICATE", &master]);
-            wait_until("it follows its master", SOON, || {
+            wait_until("the replica is connected to its master", SOON, || {
                 cluster.servers[3 + replica]
                     .redis
                     .query::<String>(&["INFO"])
                     .contains("master_link_status:up")
             });
-            // It counts for locks from its first answer on, which may take a second.
-            let answered: u64 = cluster.servers[replica].redis.query(&["WAIT", "1", "20000"]);
-            assert_eq!(answered, 1, "the replica answers");
+            // A replica counts for locks only after its first acknowledgement, which may take a second.
+            let acknowledged: u64 = cluster.servers[replica].redis.query(&["WAIT", "1", "20000"]);
+            assert_eq!(acknowledged, 1, "the replica acknowledges writes");
         }
         wait_until("each server knows all replicas", SOON, || {
             let known = |server: &Server| server.redis.query::<String>(&["CLUSTER", "NODES"]);
@@ -63,7 +63,7 @@ impl Cluster {
 
     fn wait_until_ready(&self) {
         let count = format!("cluster_known_nodes:{}", self.servers.len());
-        wait_until("each knows the others", SOON, || {
+        wait_until("each server knows the others", SOON, || {
             self.servers.iter().all(|server| {
                 let info: String = server.redis.query(&["CLUSTER", "INFO"]);
                 info.contains("cluster_state:ok") && info.contains(&count)
@@ -71,20 +71,20 @@ impl Cluster {
         });
     }
 
-    /// The address of one of them; the others are found from there.
+    /// The URL of one server. A client discovers the others from it.
     pub(crate) fn url(&self, server: usize) -> String {
         self.servers[server].tcp_url()
     }
 
-    /// The place of the master that has `key`.
+    /// The index of the master that `key`'s slot is initially assigned to.
     pub(crate) fn master_of(&self, key: &str) -> usize {
         let slot: u16 = self.servers[0].redis.query(&["CLUSTER", "KEYSLOT", key]);
         SLOTS.iter().rposition(|first| *first <= slot).expect("a slot")
     }
 
-    /// Moves the slot of `key` to the master at `place`, with all keys in it.
-    pub(crate) fn move_slot(&self, key: &str, place: usize) {
-        let (from, to) = (&self.servers[self.master_of(key)].redis, &self.servers[place]);
+    /// Moves the slot of `key` to the master at `index`, with all keys in it.
+    pub(crate) fn move_slot(&self, key: &str, index: usize) {
+        let (from, to) = (&self.servers[self.master_of(key)].redis, &self.servers[index]);
         let slot = from.query::<u16>(&["CLUSTER", "KEYSLOT", key]).to_string();
         let [old, new]: [String; 2] = [from, &to.redis].map(|redis| redis.query(&["CLUSTER", "MYID"]));
         to.redis.tell(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &old]);
@@ -110,13 +110,13 @@ impl Cluster {
 
 fn start() -> Server {
     let bus = free_port().to_string();
-    // The bus port is ten thousand above the port unless it is named.
-    // On a busy machine nobody is given up too early, and a replica may take over whatever it has missed.
-    let patience = ["--cluster-node-timeout", "3000", "--cluster-replica-validity-factor", "0"];
+    // Without `--cluster-port`, the bus port is the port plus 10,000. The node timeout is long enough for a
+    // busy machine, and the validity factor lets a replica take over however far it lags.
+    let failover = ["--cluster-node-timeout", "3000", "--cluster-replica-validity-factor", "0"];
     Server::start_on_port(
         &[
             &["--cluster-enabled", "yes", "--cluster-port", &bus],
-            &patience[..],
+            &failover[..],
             &["--repl-diskless-sync-delay", "0"],
         ]
         .concat(),

@@ -1,4 +1,4 @@
-//! Pids of one's own, as in a container: what is started is their process 1.
+//! Runs a command as PID 1 of a new PID namespace, as in a container.
 
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -9,7 +9,7 @@ use super::server::Server;
 
 const UNSHARE: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Whether this machine lets a test have pids of its own; else says that `test` was skipped.
+/// Whether tests can create PID namespaces. If not, reports `test` as skipped.
 pub(crate) fn possible(test: &str) -> bool {
     static POSSIBLE: OnceLock<bool> = OnceLock::new();
     let possible = *POSSIBLE.get_or_init(|| {
@@ -23,14 +23,13 @@ pub(crate) fn possible(test: &str) -> bool {
     possible
 }
 
-/// `command` as process 1 among pids of its own, with `server` as its Redis. `unshare` waits for
-/// it and ends with its status.
+/// A run of `command` as PID 1, with `server` as its Redis. `unshare` waits for it and exits with its status.
 pub(crate) fn init(server: &Server, command: &[&str]) -> Run {
     let args = UNSHARE.iter().chain(command);
     Run::of("unshare", args).env("REDLOCK_RUN_URL", server.url())
 }
 
-/// The number of `process` among the pids of its own.
+/// The pid of `process` inside its own namespace.
 pub(crate) fn inner_pid(process: &Process) -> Option<i32> {
     let numbers = proc::status_field(process.pid, "NSpid")?;
     numbers.split_whitespace().last()?.parse().ok()

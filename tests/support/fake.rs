@@ -1,5 +1,5 @@
-//! A server that gives one fixed answer to every command: for replies that a real Redis gives
-//! only in states that a test cannot bring about, and for things that are no Redis at all.
+//! A server that sends one fixed reply to every command. It simulates states of Redis that a test cannot
+//! cause, and servers that are not Redis.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::resp::length_of_command;
 
-/// The fake. Its threads end with the test process; what connects to it ends long before.
+/// A fake server. Its listener thread runs until the test process exits.
 pub(crate) struct Fake {
     dir: TempDir,
 }

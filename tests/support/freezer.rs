@@ -11,14 +11,14 @@ use super::wait::{SOON, wait_until};
 
 const ROOT: &str = "/sys/fs/cgroup/freezer";
 
-/// A control group of the test's own. Declare it after the run, so that it is dropped, and its
-/// processes thawed, before they are to be killed.
+/// A private control group. Declare it after the run, so that it is dropped first: its processes must be
+/// thawed before they can be killed.
 pub(crate) struct Freezer {
     dir: PathBuf,
 }
 
 impl Freezer {
-    /// An empty one; else says that `test` was skipped.
+    /// Creates an empty group. If that fails, reports `test` as skipped.
     pub(crate) fn new(test: &str) -> Option<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -30,22 +30,21 @@ impl Freezer {
         Some(Self { dir })
     }
 
-    /// Takes the process in, with all that it will start.
+    /// Moves `process` into the group. Its future children inherit the group.
     #[track_caller]
     pub(crate) fn take(&self, process: &Process) {
         fs::write(self.dir.join("cgroup.procs"), process.pid.to_string()).expect("a control group");
     }
 
-    /// Freezes what it has.
+    /// Freezes the group and waits until it is frozen.
     #[track_caller]
     pub(crate) fn freeze(&self) {
         self.set("FROZEN").expect("a freezer");
-        wait_until("it is frozen", SOON, || {
+        wait_until("the control group is frozen", SOON, || {
             fs::read_to_string(self.dir.join("freezer.state")).is_ok_and(|state| state.trim() == "FROZEN")
         });
     }
 
-    /// Lets it go on.
     pub(crate) fn thaw(&self) {
         let _ = self.set("THAWED");
     }
@@ -58,7 +57,7 @@ impl Freezer {
 impl Drop for Freezer {
     fn drop(&mut self) {
         self.thaw();
-        // What is still in it, thawed and perhaps just dying, would keep the group.
+        // Only an empty group can be removed, so move the remaining processes out, even if they are about to die.
         let gone = || {
             let inside = fs::read_to_string(self.dir.join("cgroup.procs")).unwrap_or_default();
             for pid in inside.lines() {

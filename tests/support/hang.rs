@@ -8,9 +8,9 @@ use nix::libc;
 use super::proc::Process;
 use super::wait::{SOON, wait_until};
 
-/// A process that runs no code until this is dropped, whatever it is sent; SIGKILL ends it.
+/// A process that runs no code until this is dropped. No signal affects it except SIGKILL.
 ///
-/// It is held as a debugger holds it, which only the thread can do that began it.
+/// It is held with ptrace(2). Only the attaching thread can control it, so this type is not `Send`.
 pub(crate) struct Hung {
     pid: i32,
     not_send: PhantomData<*const ()>,
@@ -23,12 +23,12 @@ impl Hung {
         trace(libc::PTRACE_SEIZE, pid);
         trace(libc::PTRACE_INTERRUPT, pid);
         let hung = Self { pid, not_send: PhantomData };
-        wait_until("it hangs", SOON, || hung.changed() || process.state() == 't');
+        wait_until("the process hangs", SOON, || hung.changed() || process.state() == 't');
         hung
     }
 
-    /// Whether it was killed. The kernel tells a debugger first and the parent after that, so this
-    /// must be asked until it is true for the parent to learn of it.
+    /// Whether the process was killed. The kernel notifies the tracer before the parent, so the parent sees
+    /// the death only after this has returned true.
     pub(crate) fn was_killed(&self) -> bool {
         self.changed() && Process::find(self.pid).is_none_or(|process| process.state() != 't')
     }
@@ -43,7 +43,7 @@ impl Hung {
 
 impl Drop for Hung {
     fn drop(&mut self) {
-        // SAFETY: no memory is touched; it fails when the process is gone, as it should.
+        // SAFETY: no memory is touched. If the process is gone, the call fails harmlessly.
         unsafe { libc::ptrace(libc::PTRACE_DETACH, self.pid, ptr::null_mut::<u8>(), ptr::null_mut::<u8>()) };
     }
 }

@@ -1,4 +1,4 @@
-//! Other hosts: threads with a network of their own, in which 127.0.0.1 is somewhere else.
+//! Simulated hosts: threads in a new network namespace, each with its own 127.0.0.1.
 
 use std::io;
 use std::net::UdpSocket;
@@ -11,10 +11,11 @@ use nix::libc;
 
 nix::ioctl_write_ptr_bad!(set_interface_flags, libc::SIOCSIFFLAGS, libc::ifreq);
 
-/// Whether this machine lets a test have networks of its own; else says that `test` was skipped.
+/// Whether tests can create network namespaces. If not, reports `test` as skipped.
 pub(crate) fn possible(test: &str) -> bool {
     static POSSIBLE: OnceLock<bool> = OnceLock::new();
-    let possible = *POSSIBLE.get_or_init(|| thread::spawn(move_in).join().is_ok_and(|moved| moved.is_ok()));
+    let possible = *POSSIBLE
+        .get_or_init(|| thread::spawn(enter_new_network).join().is_ok_and(|entered| entered.is_ok()));
     if !possible {
         println!("{test}: skipped, since only root (also `unshare --map-root-user`) can make a network here");
     }
@@ -23,16 +24,16 @@ pub(crate) fn possible(test: &str) -> bool {
 
 /// Does `work` on another host. Servers and runs that it starts are there as well.
 pub(crate) fn on_another_host<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    let there = || {
-        move_in().expect("a network of its own");
+    let in_namespace = || {
+        enter_new_network().expect("a network namespace");
         work()
     };
-    thread::scope(|scope| scope.spawn(there).join()).unwrap_or_else(|panic| resume_unwind(panic))
+    thread::scope(|scope| scope.spawn(in_namespace).join()).unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// Gives this thread, and what it starts from now on, a network with nothing but a loopback.
-fn move_in() -> io::Result<()> {
-    // SAFETY: the call has no arguments in memory, and concerns this thread alone.
+/// Moves this thread, and processes that it starts later, into a new network namespace with only a loopback interface.
+fn enter_new_network() -> io::Result<()> {
+    // SAFETY: the call takes no pointers and affects only this thread.
     if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
         return Err(io::Error::last_os_error());
     }

@@ -22,8 +22,8 @@ pub(crate) const SLEEPS: &str = "echo $$; exec sleep 600";
 /// Prints its pid and can only be ended by SIGKILL.
 pub(crate) const IGNORES_TERM: &str = "trap '' TERM; echo $$; while :; do sleep 0.05; done";
 
-/// Python that takes signals one by one from the queue, and says how many RTMIN+5 came before an
-/// RTMIN+6. Real-time signals never merge, so what is passed on twice is counted twice.
+/// A Python job that prints how many RTMIN+5 signals it received before an RTMIN+6. Real-time signals never
+/// merge, so a signal that is forwarded twice is counted twice.
 pub(crate) const QUEUES: &str = "
 import signal
 counted, last = signal.SIGRTMIN + 5, signal.SIGRTMIN + 6
@@ -43,7 +43,7 @@ pub(crate) fn sh(server: &Server, options: &[&str], script: &str) -> Run {
     Run::on(server, args)
 }
 
-/// A run that holds the lock with a job that sleeps, once the job runs.
+/// Starts a run with a sleeping job, and waits until the job has started.
 #[track_caller]
 pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
     let mut run = sh(server, options, SLEEPS).spawn();
@@ -51,8 +51,8 @@ pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
     run
 }
 
-/// The outcome of a run with so short a lease that a machine that stands still for `stall` may end it;
-/// what was lost (79) on a machine that stood still so long is tried again.
+/// Returns the outcome of a run whose lease is so short that a machine stall of `stall` can make it expire.
+/// Retries up to ten times if the run lost its lock (79) and the machine stalled for that long.
 pub(crate) fn on_a_short_lease(stall: Duration, run: impl Fn() -> Outcome) -> Outcome {
     for _ in 0..10 {
         let started = Instant::now();
@@ -64,13 +64,13 @@ pub(crate) fn on_a_short_lease(stall: Duration, run: impl Fn() -> Outcome) -> Ou
     run()
 }
 
-/// How many waits a waiter can have begun within `length`: each is 0.75 s at least, unless a baton ends
-/// it.
+/// The maximum number of waits that a waiter can begin within `length`. Each lasts at least 0.75 s, unless a
+/// wake-up ends it.
 pub(crate) fn waits_within(length: Duration) -> u64 {
-    u64::try_from(length.as_millis() / 750).expect("not that long") + 1
+    u64::try_from(length.as_millis() / 750).expect("a short time") + 1
 }
 
-/// A job's end as the test's decision: the job waits for a file.
+/// Lets the test decide when a job continues: the job waits for a file to appear.
 pub(crate) struct Gate {
     file: PathBuf,
 }
@@ -79,17 +79,17 @@ impl Gate {
     /// A closed gate.
     pub(crate) fn new(server: &Server) -> Self {
         let file = server.dir().join("gate");
-        // One that an earlier life of the lock has opened.
+        // An earlier gate on the same server may have left the file.
         let _ = fs::remove_file(&file);
         Self { file }
     }
 
-    /// A line of shell that waits until the gate is open. It polls: a shell has nothing else for a file.
+    /// A shell command that polls until the gate is open.
     pub(crate) fn wait(&self) -> String {
         format!("while [ ! -e '{}' ]; do sleep 0.02; done", self.file.display())
     }
 
-    /// A Python statement that does, in the same way.
+    /// Python code that polls until the gate is open.
     pub(crate) fn wait_in_python(&self) -> String {
         format!("import os, time\nwhile not os.path.exists('{}'): time.sleep(0.02)", self.file.display())
     }
@@ -100,8 +100,8 @@ impl Gate {
     }
 }
 
-/// The whole life of a lock: it is taken, extended, waited for, released and taken over, by runs that `run`
-/// makes of options and a script.
+/// Checks a lock's whole life cycle: acquire, renew, wait, release and handover. `run` builds a run from
+/// options and a script.
 #[track_caller]
 pub(crate) fn whole_life(server: &Server, run: impl Fn(&[&str], &str) -> Run) {
     let gate = Gate::new(server);
@@ -111,23 +111,23 @@ pub(crate) fn whole_life(server: &Server, run: impl Fn(&[&str], &str) -> Run) {
     let before = server.redis.calls("pexpire");
     let mut waiter = run(&["-w", "30s", "-q"], "echo mine").spawn();
     wait_until("the waiter waits in BLPOP", SOON, || server.waiters() > 0);
-    wait_until("the holder has extended", SOON, || server.redis.calls("pexpire") > before);
+    wait_until("the holder has renewed", SOON, || server.redis.calls("pexpire") > before);
     gate.open();
     holder.finish().stdout(holder.stdout_so_far()).expect_status(0);
     waiter.finish().stdout("mine\n").expect_status(0);
     assert!(!server.redis.exists(KEY));
 }
 
-/// Writes a file that is to be executed. Another process does it: one of ours that forked meanwhile, for
-/// another test, would have it open for writing, and then it cannot be executed (ETXTBSY).
+/// Writes an executable file, from a child process. If this process wrote it, a concurrent fork by another
+/// test would inherit the open file, and executing it would fail with ETXTBSY.
 pub(crate) fn write_executable(path: &Path, text: &str, mode: u32) {
     let write = "printf %s \"$1\" >\"$2\" && chmod \"$3\" \"$2\"";
     let mode = format!("{mode:o}");
     let status = Command::new("sh").args(["-c", write, "sh", text]).arg(path).arg(mode).status();
-    assert!(status.expect("a shell").success(), "a file");
+    assert!(status.expect("a shell").success(), "cannot write {}", path.display());
 }
 
-/// Arguments that are not all text.
+/// Arguments from bytes, which need not be UTF-8.
 pub(crate) fn raw(args: &[&[u8]]) -> Vec<OsString> {
     use std::os::unix::ffi::OsStringExt as _;
     let owned = args.iter().map(|bytes| bytes.to_vec());

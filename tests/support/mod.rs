@@ -1,5 +1,5 @@
-//! What the tests stand on: a private Redis, faults on the way to it, runs of the program
-//! with a clean environment, a real terminal, and conditions to wait for.
+//! Test helpers: private Redis servers, network faults, runs with a clean environment, real terminals, and
+//! waiting for conditions.
 
 pub(crate) mod bash;
 pub(crate) mod borrowed;
@@ -13,22 +13,22 @@ pub(crate) mod hang;
 pub(crate) mod host;
 pub(crate) mod jobs;
 pub(crate) mod lease;
-#[allow(dead_code)] // The test programs use all of it.
+#[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod moment;
 pub(crate) mod names;
 pub(crate) mod nest;
-#[allow(dead_code)] // The test programs use all of it.
+#[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod network;
 mod old_docker;
 pub(crate) mod outcome;
 pub(crate) mod proc;
-#[allow(dead_code)] // The test programs use all of it.
+#[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod program;
 pub(crate) mod proxy;
 pub(crate) mod pty;
 pub(crate) mod pump;
 mod resp;
-#[allow(dead_code)] // The test programs use all of it.
+#[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod rng;
 pub(crate) mod run;
 pub(crate) mod running;
@@ -50,20 +50,21 @@ pub(crate) use running::Running;
 pub(crate) use server::Server;
 pub(crate) use wait::wait_until;
 
-/// Carries out so many trials, of which each mostly waits: a few at a time. They get their numbers, and share nothing.
-#[allow(dead_code)] // The trials and chaos have their own ways.
+/// Runs `count` independent trials, five at a time since they mostly wait. Each trial gets its number.
+#[allow(dead_code)] // Not used by the trials and chaos programs.
 pub(crate) fn side_by_side(count: u32, trial: impl Fn(u32) + Sync) {
-    const LANES: u32 = 5;
+    const THREADS: u32 = 5;
     std::thread::scope(|scope| {
-        for lane in 0..LANES.min(count) {
+        for first in 0..THREADS.min(count) {
             let trial = &trial;
-            scope.spawn(move || (lane..count).step_by(LANES as usize).for_each(trial));
+            scope.spawn(move || (first..count).step_by(THREADS as usize).for_each(trial));
         }
     });
 }
 
-/// How often a trial is repeated, unless `REDLOCK_TRIALS` says otherwise.
-#[allow(dead_code)] // Not by the trials, which have a count of their own.
-pub(crate) fn trials(usual: u32) -> u32 {
-    std::env::var("REDLOCK_TRIALS").map_or(usual, |count| count.parse().expect("REDLOCK_TRIALS is a number"))
+/// How often to repeat a trial: `REDLOCK_TRIALS`, or `default`.
+#[allow(dead_code)] // Not used by the trials program, which has its own count.
+pub(crate) fn trials(default: u32) -> u32 {
+    std::env::var("REDLOCK_TRIALS")
+        .map_or(default, |count| count.parse().expect("REDLOCK_TRIALS is a number"))
 }

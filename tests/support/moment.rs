@@ -1,5 +1,5 @@
-//! Time stamps. Every observation is bracketed by two of them, so that an observer that was held up
-//! knows less and never something wrong.
+//! Timestamps. One is taken before and one after each observation, so a delay makes the observation less
+//! precise but never wrong.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -16,32 +16,31 @@ pub(crate) struct Moment(i64);
 pub(crate) struct Span(pub(crate) i64);
 
 impl Moment {
-    /// Now.
     pub(crate) fn now() -> Self {
         Self(nanos(ClockId::CLOCK_BOOTTIME))
     }
 
-    /// The moment whose [`Self::nanos`] these are.
+    /// The inverse of [`Self::nanos`].
     pub(crate) fn from_nanos(nanos: i64) -> Self {
         Self(nanos)
     }
 
-    /// As a number, for another process.
+    /// The raw value, for passing to another process.
     pub(crate) fn nanos(self) -> i64 {
         self.0
     }
 
-    /// A past moment by the wall clock as it is set now.
+    /// Converts a past moment to wall-clock time, using the clock's current setting.
     pub(crate) fn by_the_wall(self) -> SystemTime {
         SystemTime::now() - Self::now().since(self).as_duration()
     }
 
-    /// From `earlier` to this moment; negative when it is the other way round.
+    /// The time from `earlier` to this moment; negative if `earlier` is later.
     pub(crate) fn since(self, earlier: Self) -> Span {
         Span(self.0 - earlier.0)
     }
 
-    /// How long it is from now until then; zero when it has passed.
+    /// The time from now until this moment; zero if it has passed.
     pub(crate) fn left(self) -> Duration {
         self.since(Self::now()).as_duration()
     }
@@ -62,7 +61,7 @@ impl Sub<Duration> for Moment {
 }
 
 impl Span {
-    /// The same as a duration; zero when negative.
+    /// Converts to a `Duration`; zero if negative.
     pub(crate) fn as_duration(self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
@@ -88,7 +87,7 @@ pub(crate) struct WallClock {
 }
 
 impl WallClock {
-    /// Compares the two clocks: the narrowest of a few tries, in which nothing came in between.
+    /// Measures the offset five times and uses the quickest measurement, which is the most precise.
     pub(crate) fn read() -> Self {
         let compare = |_| {
             let before = nanos(ClockId::CLOCK_BOOTTIME);
@@ -105,7 +104,7 @@ impl WallClock {
         Moment(unix_ms * 1_000_000 - self.ahead)
     }
 
-    /// How far it was set between `earlier` and now.
+    /// How far the wall clock was stepped between the two measurements.
     pub(crate) fn step_since(self, earlier: Self) -> Span {
         Span((self.ahead - earlier.ahead).abs())
     }

@@ -1,6 +1,5 @@
-//! A directory in which a test's jobs run. Whatever a job starts can be found by it, also with
-//! other parents, in a session of its own and without an environment; and nothing in it outlives
-//! the test.
+//! A working directory for a test's jobs. It identifies a job's processes even if they are reparented, start
+//! a new session or clear their environment. They are all killed when the test ends.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,28 +11,27 @@ use tempfile::TempDir;
 use super::proc::{self, Process};
 use super::wait::{SOON, wait_for, wait_until};
 
-/// The program's processes by their names; the guard has one of its own.
-const OURS: [&str; 2] = ["redlock-run", GUARD];
+/// The process names of the wrapper and the guard.
+const WRAPPER_AND_GUARD: [&str; 2] = ["redlock-run", GUARD];
 const GUARD: &str = "redlock-guard";
 
-/// A directory with everything that runs in it. Declare it before the run: it is dropped last.
+/// A directory and the processes that run in it. Declare it before the run, so that it is dropped last.
 pub(crate) struct Nest {
     dir: TempDir,
 }
 
 impl Nest {
-    /// An empty one.
     pub(crate) fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("redlock-nest-").tempdir();
-        Self { dir: dir.expect("a directory of the test's own") }
+        Self { dir: dir.expect("a temporary directory") }
     }
 
-    /// Where its jobs must be started.
+    /// Jobs must be started in this directory.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Writes a file into it.
+    /// Writes the file `name` in the directory.
     pub(crate) fn script(&self, name: &str, text: &str) {
         fs::write(self.dir().join(name), text).expect("a file");
     }
@@ -51,45 +49,45 @@ impl Nest {
         fs::metadata(self.dir().join(name)).is_ok_and(|file| file.len() > 0)
     }
 
-    /// What a job has written into the file `name`, without the last line's end.
+    /// The contents of the file `name`, without trailing newlines.
     #[track_caller]
     pub(crate) fn read(&self, name: &str) -> String {
         let text = fs::read_to_string(self.dir().join(name)).expect("a file that a job wrote");
         text.trim_end_matches('\n').to_string()
     }
 
-    /// Every living process in it, the program's own included.
+    /// All live processes in the directory, including wrappers and guards.
     pub(crate) fn processes(&self) -> Vec<Process> {
         let is_inside = |pid: i32| {
-            let place = fs::read_link(format!("/proc/{pid}/cwd"));
-            place.is_ok_and(|place| place.starts_with(self.dir()))
+            let cwd = fs::read_link(format!("/proc/{pid}/cwd"));
+            cwd.is_ok_and(|cwd| cwd.starts_with(self.dir()))
         };
         proc::matching(is_inside).into_iter().filter(|process| !process.is_dead()).collect()
     }
 
-    /// Every living process in it but the program's own.
+    /// All live processes in the directory, except wrappers and guards.
     pub(crate) fn jobs(&self) -> Vec<Process> {
-        let is_ours = |process: &Process| {
+        let is_wrapper_or_guard = |process: &Process| {
             let name = proc::name(process.pid);
-            name.is_some_and(|name| OURS.contains(&name.as_str()))
+            name.is_some_and(|name| WRAPPER_AND_GUARD.contains(&name.as_str()))
         };
-        self.processes().into_iter().filter(|process| !is_ours(process)).collect()
+        self.processes().into_iter().filter(|process| !is_wrapper_or_guard(process)).collect()
     }
 
-    /// The living processes in it whose program is called `name` and has taken over.
+    /// The live processes in the directory that are called `name` and have completed their exec.
     pub(crate) fn named(&self, name: &str) -> Vec<Process> {
-        let is_so_named =
+        let has_name =
             |process: &Process| proc::name(process.pid).as_deref() == Some(name) && process.has_executed();
-        self.processes().into_iter().filter(is_so_named).collect()
+        self.processes().into_iter().filter(has_name).collect()
     }
 
-    /// The one living process in it whose program is called `name`, once there is one.
+    /// Waits until exactly one process called `name` runs in the directory, and returns it.
     #[track_caller]
     pub(crate) fn one(&self, name: &str) -> Process {
         self.all(name, 1).remove(0)
     }
 
-    /// The `count` living processes in it whose program is called `name`, once there are so many.
+    /// Waits until exactly `count` processes called `name` run in the directory, and returns them.
     #[track_caller]
     pub(crate) fn all(&self, name: &str, count: usize) -> Vec<Process> {
         wait_for(&format!("{count} × {name} runs"), SOON, || {
@@ -109,7 +107,7 @@ impl Drop for Nest {
             left.is_empty()
         };
         if std::thread::panicking() {
-            // A second panic would end all tests; what is left then is not worth that.
+            // Best effort only: a second panic would abort all tests.
             (0..100).any(|_| none_left());
         } else {
             wait_until("nothing runs in the test's directory", SOON, none_left);
@@ -117,12 +115,12 @@ impl Drop for Nest {
     }
 }
 
-/// Changes the permissions of a file or directory of the test's own.
+/// Sets the permissions of a file or directory.
 pub(crate) fn make_accessible(path: &Path, mode: u32) {
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("a file of the test's own");
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("chmod to succeed");
 }
 
-/// The guard of the run whose wrapper this is, once it is there.
+/// Waits until `wrapper` has a guard, and returns it.
 #[track_caller]
 pub(crate) fn guard_of(wrapper: &Process) -> Process {
     wait_for("the run has a guard", SOON, || {
@@ -131,29 +129,29 @@ pub(crate) fn guard_of(wrapper: &Process) -> Process {
     })
 }
 
-/// Whether the wrapper has got as far as waiting for the job's end: it has a timer, and sleeps.
+/// Whether the wrapper is waiting for its job to end: it has a timerfd and is asleep.
 pub(crate) fn supervises(wrapper: &Process) -> bool {
     let has_timer = proc::open_files(wrapper.pid).iter().any(|(_, to)| to.ends_with("anon_inode:[timerfd]"));
     has_timer && wrapper.state() == 'S'
 }
 
-/// A process that must never get a signal: it blocks all of them, so that each stays to be seen.
+/// A process that must never get a signal. It blocks all signals, so any that arrive remain visible as pending.
 pub(crate) const WITNESS: &str = "env --block-signal sleep 7200";
 
-/// Waits until a process sleeps whose program has just taken over and is still opening its libraries.
+/// Waits until `process` is asleep. Right after an exec it is still loading its libraries.
 #[track_caller]
 pub(crate) fn sleeps(process: &Process) {
-    wait_until("it sleeps", SOON, || process.state() == 'S');
+    wait_until("the process sleeps", SOON, || process.state() == 'S');
 }
 
-/// Asserts that a process started as [`WITNESS`] lives, runs and was never sent a signal.
+/// Asserts that a process started as [`WITNESS`] is alive, is not stopped, and was never sent a signal.
 #[track_caller]
 pub(crate) fn untouched(witness: &Process) {
     assert!(!witness.is_dead(), "the witness was killed");
-    // Nor was it stopped.
+    // Fails if the witness was stopped.
     sleeps(witness);
     for pending in ["SigPnd", "ShdPnd"] {
-        let mask = proc::status_field(witness.pid, pending).expect("it lives");
+        let mask = proc::status_field(witness.pid, pending).expect("the witness is alive");
         assert_eq!(mask.trim_start_matches('0'), "", "the witness was sent signals: {pending} {mask}");
     }
 }

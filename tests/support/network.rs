@@ -1,4 +1,4 @@
-//! Several hosts with a network between them, of which some can be cut off together.
+//! Several simulated hosts on a network that can be partitioned.
 //!
 //! Each host is a network namespace. It lives as long as the test holds it open, so a test that is killed leaves none.
 
@@ -18,7 +18,7 @@ pub(crate) struct Network {
     hosts: Vec<File>,
 }
 
-/// Whether this machine lets a test have such a network; else says that `test` was skipped.
+/// Whether tests can create such a network. If not, reports `test` as skipped.
 pub(crate) fn possible(test: &str) -> bool {
     let has_ip = Command::new("ip").arg("-V").output().is_ok();
     if !has_ip {
@@ -28,27 +28,27 @@ pub(crate) fn possible(test: &str) -> bool {
 }
 
 impl Network {
-    /// So many hosts.
+    /// Creates a network of `count` hosts.
     pub(crate) fn new(count: usize) -> Self {
         let network = Self { switch: namespace(), hosts: (0..count).map(|_| namespace()).collect() };
-        // Whoever is at the second bridge reaches only those who are there too.
+        // All hosts start on the bridge `near`. Hosts that are moved to `far` reach only each other.
         let mut lines = vec!["link add near type bridge".to_owned(), "link add far type bridge".to_owned()];
         lines.extend(["link set near up", "link set far up"].map(ToOwned::to_owned));
-        for (host, place) in network.hosts.iter().zip(0..) {
-            let there = format!("/proc/{}/fd/{}", id(), host.as_raw_fd());
-            lines.push(format!("link add port{place} type veth peer name eth0 netns {there}"));
-            lines.push(format!("link set port{place} master near up"));
+        for (host, index) in network.hosts.iter().zip(0..) {
+            let netns = format!("/proc/{}/fd/{}", id(), host.as_raw_fd());
+            lines.push(format!("link add port{index} type veth peer name eth0 netns {netns}"));
+            lines.push(format!("link set port{index} master near up"));
         }
         inside(&network.switch, || ip(&lines));
-        for place in 0..count {
-            let address = format!("address add {}/24 dev eth0", network.address(place));
-            network.on(place, || ip(&[address, "link set lo up".into(), "link set eth0 up".into()]));
+        for index in 0..count {
+            let address = format!("address add {}/24 dev eth0", network.address(index));
+            network.on(index, || ip(&[address, "link set lo up".into(), "link set eth0 up".into()]));
         }
         network
     }
 
     /// The address of a host.
-    #[allow(clippy::unused_self, reason = "it is a network's host")]
+    #[allow(clippy::unused_self, reason = "an address belongs to a network")]
     pub(crate) fn address(&self, host: usize) -> String {
         format!("10.77.0.{}", host + 1)
     }
@@ -68,14 +68,14 @@ impl Network {
 /// A network namespace with nothing in it.
 fn namespace() -> File {
     let make = || {
-        // SAFETY: the call has no arguments in memory, and concerns this thread alone.
+        // SAFETY: the call takes no pointers and affects only this thread.
         let made = unsafe { libc::unshare(libc::CLONE_NEWNET) };
         if made == 0 { File::open("/proc/thread-self/ns/net") } else { Err(io::Error::last_os_error()) }
     };
-    thread::spawn(make).join().expect("no panic").expect("a network of its own")
+    thread::spawn(make).join().expect("no panic").expect("a network namespace")
 }
 
-/// Does `work` in a namespace, and comes back.
+/// Runs `work` in `namespace`, then returns to the thread's previous namespace.
 fn inside<T>(namespace: &File, work: impl FnOnce() -> T) -> T {
     let own = File::open("/proc/thread-self/ns/net").expect("a network");
     enter(namespace);
@@ -85,7 +85,7 @@ fn inside<T>(namespace: &File, work: impl FnOnce() -> T) -> T {
 }
 
 fn enter(namespace: &File) {
-    // SAFETY: the descriptor is open, and the call concerns this thread alone.
+    // SAFETY: the descriptor is open, and the call affects only this thread.
     let done = unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) };
     assert_eq!(done, 0, "{}", io::Error::last_os_error());
 }
@@ -93,7 +93,7 @@ fn enter(namespace: &File) {
 fn ip(lines: &[String]) {
     use std::io::Write as _;
     let mut file = tempfile::NamedTempFile::new().expect("a file");
-    writeln!(file, "{}", lines.join("\n")).expect("room for it");
+    writeln!(file, "{}", lines.join("\n")).expect("the commands to be written");
     let output = Command::new("ip").arg("-batch").arg(file.path()).output().expect("ip(8) starts");
     assert!(output.status.success(), "{lines:?}: {}", String::from_utf8_lossy(&output.stderr));
 }

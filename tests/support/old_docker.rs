@@ -1,4 +1,4 @@
-//! What a container of Docker before 20.10.10 forbids.
+//! A seccomp filter that rejects clone3(2), as Docker does before 20.10.10.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -6,23 +6,23 @@ use std::process::Command;
 
 use nix::libc::{self, c_ulong, sock_filter, sock_fprog};
 
-/// The number of clone3 on all processors.
+/// The system call number of clone3, the same on all architectures.
 const CLONE3: u32 = 435;
 
-/// Load the number of the system call; unless it is clone3 skip one step; EPERM; allowed.
-const STEPS: [sock_filter; 4] = [
+/// Load the system call number; skip one instruction unless it is clone3; return EPERM; allow.
+const FILTER: [sock_filter; 4] = [
     sock_filter { code: 0x20, jt: 0, jf: 0, k: 0 },
     sock_filter { code: 0x15, jt: 0, jf: 1, k: CLONE3 },
     sock_filter { code: 0x06, jt: 0, jf: 0, k: libc::SECCOMP_RET_ERRNO | libc::EPERM as u32 },
     sock_filter { code: 0x06, jt: 0, jf: 0, k: libc::SECCOMP_RET_ALLOW },
 ];
 
-/// In `command` and all that it starts clone3(2) fails with EPERM.
+/// Makes clone3(2) fail with EPERM in `command` and its descendants.
 pub(crate) fn forbid_clone3(command: &mut Command) {
     let forbid = || {
-        let mut steps = STEPS;
-        let program = sock_fprog { len: 4, filter: steps.as_mut_ptr() };
-        // SAFETY: system calls alone, which read `program`.
+        let mut filter = FILTER;
+        let program = sock_fprog { len: 4, filter: filter.as_mut_ptr() };
+        // SAFETY: the calls only read `program`, which outlives them.
         let done = unsafe {
             libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0
                 && libc::prctl(

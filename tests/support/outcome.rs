@@ -1,5 +1,5 @@
-//! Judging a run that has ended. Output that the test does not mention must be empty, and a
-//! failure shows all there is to see.
+//! Assertions on a finished run. Stdout and stderr must be empty unless the test says otherwise. A failure
+//! shows the command, its status, its output and the keys in Redis.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -10,30 +10,27 @@ use nix::sys::signal::Signal;
 use super::client::Client;
 use super::stalls;
 
-/// What a test says about one of the two streams.
-enum Wanted {
+/// What a test expects on stdout or stderr.
+enum Expected {
     Nothing,
     Exactly(Vec<u8>),
-    With(Vec<String>),
+    Containing(Vec<String>),
     Anything,
 }
 
-/// A run's end. Say what the streams hold, then end with `expect_status` or `expect_signal`,
-/// which do the judging.
-#[must_use = "nothing is judged before expect_status or expect_signal"]
+/// The result of a run. State the expected output, then call `expect_status` or `expect_signal` to check it.
+#[must_use = "nothing is checked before expect_status or expect_signal"]
 pub(crate) struct Outcome {
     command: String,
     status: ExitStatus,
-    /// Everything that came out on stdout.
     pub(crate) stdout: Vec<u8>,
-    /// Everything that came out on stderr.
     pub(crate) stderr: Vec<u8>,
     started: Instant,
     /// From start to end.
     pub(crate) took: Duration,
     server: Option<Client>,
-    wanted_stdout: Wanted,
-    wanted_stderr: Wanted,
+    expected_stdout: Expected,
+    expected_stderr: Expected,
 }
 
 impl Outcome {
@@ -53,40 +50,40 @@ impl Outcome {
             started,
             took: started.elapsed(),
             server,
-            wanted_stdout: Wanted::Nothing,
-            wanted_stderr: Wanted::Nothing,
+            expected_stdout: Expected::Nothing,
+            expected_stderr: Expected::Nothing,
         }
     }
 
-    /// Stdout is exactly this.
+    /// Expects exactly `text` on stdout.
     pub(crate) fn stdout(mut self, text: impl AsRef<[u8]>) -> Self {
-        self.wanted_stdout = Wanted::Exactly(text.as_ref().to_vec());
+        self.expected_stdout = Expected::Exactly(text.as_ref().to_vec());
         self
     }
 
-    /// Stdout holds this (and any other parts named likewise).
+    /// Expects stdout to contain `part`. Can be repeated.
     pub(crate) fn stdout_contains(mut self, part: &str) -> Self {
-        self.wanted_stdout = self.wanted_stdout.and(part);
+        self.expected_stdout = self.expected_stdout.and(part);
         self
     }
 
-    /// Stderr is exactly this.
+    /// Expects exactly `text` on stderr.
     pub(crate) fn stderr(mut self, text: impl AsRef<[u8]>) -> Self {
-        self.wanted_stderr = Wanted::Exactly(text.as_ref().to_vec());
+        self.expected_stderr = Expected::Exactly(text.as_ref().to_vec());
         self
     }
 
-    /// Stderr holds this (and any other parts named likewise).
+    /// Expects stderr to contain `part`. Can be repeated.
     pub(crate) fn stderr_contains(mut self, part: &str) -> Self {
-        self.wanted_stderr = self.wanted_stderr.and(part);
+        self.expected_stderr = self.expected_stderr.and(part);
         self
     }
 
-    /// What was not said of a stream before this: the test judges it itself, or it does not matter to its rule.
+    /// Accepts any output on the streams that have no expectation yet.
     pub(crate) fn any_output(mut self) -> Self {
-        for wanted in [&mut self.wanted_stdout, &mut self.wanted_stderr] {
-            if matches!(wanted, Wanted::Nothing) {
-                *wanted = Wanted::Anything;
+        for expected in [&mut self.expected_stdout, &mut self.expected_stderr] {
+            if matches!(expected, Expected::Nothing) {
+                *expected = Expected::Anything;
             }
         }
         self
@@ -102,7 +99,7 @@ impl Outcome {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// The number it exited with; `None` when a signal killed it.
+    /// The exit status; `None` if a signal killed the run.
     pub(crate) fn code(&self) -> Option<i32> {
         self.status.code()
     }
@@ -112,56 +109,56 @@ impl Outcome {
         self.status.core_dumped()
     }
 
-    /// Whether it took at most `limit`, and what the machine itself stood still meanwhile.
+    /// Whether the run took at most `limit`, not counting machine stalls.
     pub(crate) fn is_within(&self, limit: Duration) -> bool {
         self.took <= limit + stalls::since(self.started)
     }
 
-    /// From start to end it took at most `limit`, and what the machine itself stood still meanwhile.
+    /// Asserts that the run took at most `limit`, not counting machine stalls.
     #[track_caller]
     pub(crate) fn within(self, limit: Duration) -> Self {
         let stalled = stalls::since(self.started);
-        self.check(self.is_within(limit), &format!("at most {limit:?}, and {stalled:?} of the machine's"));
+        self.check(self.is_within(limit), &format!("at most {limit:?} plus {stalled:?} of stalls"));
         self
     }
 
-    /// It exited with `code`, and the streams hold what was said.
+    /// Asserts that the run exited with `code` and printed the expected output.
     #[track_caller]
     pub(crate) fn expect_status(self, code: i32) {
         self.check(self.status.code() == Some(code), &format!("status {code}"));
         self.check_streams();
     }
 
-    /// It died of `signal`, and the streams hold what was said.
+    /// Asserts that the run was killed by `signal` and printed the expected output.
     #[track_caller]
     pub(crate) fn expect_signal(self, signal: Signal) {
         self.expect_signal_number(signal as i32);
     }
 
-    /// It died of the signal with this number, and the streams hold what was said.
+    /// Like `expect_signal`, with a signal number.
     #[track_caller]
     pub(crate) fn expect_signal_number(self, signal: i32) {
-        let died_of_it = self.status.signal() == Some(signal);
-        self.check(died_of_it, &format!("death by signal {signal}"));
+        let was_killed = self.status.signal() == Some(signal);
+        self.check(was_killed, &format!("death by signal {signal}"));
         self.check_streams();
     }
 
     #[track_caller]
     fn check_streams(&self) {
-        if let Err(wanted) = self.wanted_stdout.judge(&self.stdout) {
-            self.check(false, &format!("stdout {wanted}"));
+        if let Err(expected) = self.expected_stdout.compare(&self.stdout) {
+            self.check(false, &format!("stdout {expected}"));
         }
-        if let Err(wanted) = self.wanted_stderr.judge(&self.stderr) {
-            self.check(false, &format!("stderr {wanted}"));
+        if let Err(expected) = self.expected_stderr.compare(&self.stderr) {
+            self.check(false, &format!("stderr {expected}"));
         }
     }
 
-    /// Fails with the whole story unless `true`.
+    /// Panics with all details of the run unless `holds` is true.
     #[track_caller]
-    pub(crate) fn check(&self, holds: bool, wanted: &str) {
+    pub(crate) fn check(&self, holds: bool, expected: &str) {
         assert!(
             holds,
-            "expected {wanted}\ncommand: {}\nended:   {} after {:?}\nstdout:  {:?}\nstderr:  {:?}\nkeys:\n{}",
+            "expected {expected}\ncommand: {}\nended:   {} after {:?}\nstdout:  {:?}\nstderr:  {:?}\nkeys:\n{}",
             self.command,
             self.status,
             self.took,
@@ -172,28 +169,28 @@ impl Outcome {
     }
 }
 
-impl Wanted {
+impl Expected {
     fn and(self, part: &str) -> Self {
         let mut parts = match self {
-            Self::With(parts) => parts,
+            Self::Containing(parts) => parts,
             _ => Vec::new(),
         };
         parts.push(part.to_string());
-        Self::With(parts)
+        Self::Containing(parts)
     }
 
-    /// `Err` says what was wanted.
-    fn judge(&self, seen: &[u8]) -> Result<(), String> {
+    /// On a mismatch, the error describes the expected output.
+    fn compare(&self, actual: &[u8]) -> Result<(), String> {
         match self {
             Self::Anything => Ok(()),
-            Self::Nothing if seen.is_empty() => Ok(()),
+            Self::Nothing if actual.is_empty() => Ok(()),
             Self::Nothing => Err("empty".into()),
-            Self::Exactly(wanted) if wanted == seen => Ok(()),
-            Self::Exactly(wanted) => Err(format!("{:?}", String::from_utf8_lossy(wanted))),
-            Self::With(parts) => {
-                let seen = String::from_utf8_lossy(seen);
-                let missing = parts.iter().find(|part| !seen.contains(*part));
-                missing.map_or(Ok(()), |part| Err(format!("with {part:?}")))
+            Self::Exactly(expected) if expected == actual => Ok(()),
+            Self::Exactly(expected) => Err(format!("{:?}", String::from_utf8_lossy(expected))),
+            Self::Containing(parts) => {
+                let actual = String::from_utf8_lossy(actual);
+                let missing = parts.iter().find(|part| !actual.contains(*part));
+                missing.map_or(Ok(()), |part| Err(format!("containing {part:?}")))
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Reading `/proc`: who lives, whose child it is, what it has open. This is how a stranger sees
-//! the job, so it is what the promises about the job are checked with.
+//! Reads the state, parent and open files of processes from `/proc`. Tests use it to check the promises about
+//! a job from outside.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,10 +11,9 @@ use nix::unistd::Pid;
 /// In the flags of `/proc/PID/stat`: the process is being torn down and runs no code any more.
 const PF_EXITING: u64 = 0x4;
 
-/// One process, told apart from a later one with the same number by its start time.
+/// A process. Its start time distinguishes it from a later process with the same pid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
-    /// Its number.
     pub(crate) pid: i32,
     started: u64,
 }
@@ -54,8 +53,8 @@ impl Process {
         self.stat().is_none_or(|stat| stat.is_dead())
     }
 
-    /// Whether it is not in the middle of an execve(2). There it has the new program's name already, but
-    /// neither its arguments nor its environment, and the signals and files of the old one.
+    /// Whether the process has completed its execve(2). During that call it already has the new name, but no
+    /// arguments or environment, and still the old program's signal handlers and files.
     pub(crate) fn has_executed(&self) -> bool {
         self.stat().is_some_and(|stat| stat.environment_end != 0)
     }
@@ -65,7 +64,7 @@ impl Process {
         self.stat().map_or('-', |stat| stat.state)
     }
 
-    /// Sends it the signal with this number (nix knows no real-time ones), unless it is gone.
+    /// Sends a signal by number, unless the process is gone. (nix has no real-time signals.)
     pub(crate) fn signal_number(&self, signal: i32) {
         if self.stat().is_some() {
             // SAFETY: kill(2) touches no memory.
@@ -97,7 +96,7 @@ impl Stat {
             tpgid: small(8)?,
             flags: u64::try_from(number(9)?).ok()?,
             started: u64::try_from(number(22)?).ok()?,
-            // An address may be one that no i64 holds.
+            // An address may not fit in an i64.
             environment_end: fields.get(51 - 3)?.parse().ok()?,
         })
     }
@@ -107,12 +106,13 @@ impl Stat {
     }
 }
 
-/// Every process there is.
+/// All processes.
 pub(crate) fn all() -> Vec<Process> {
     matching(|_| true)
 }
 
-/// The processes whose pid passes `test`, before and after they are identified. Only their `stat` is parsed, which is slow.
+/// The processes whose pid passes `test`. It is called before `stat` is parsed, which is slow, and again
+/// afterwards, in case the pid was reused.
 pub(crate) fn matching(test: impl Fn(i32) -> bool) -> Vec<Process> {
     let entries = fs::read_dir("/proc").expect("/proc");
     entries
@@ -142,12 +142,12 @@ pub(crate) fn descendants(pid: i32) -> Vec<Process> {
     found
 }
 
-/// The living processes whose environment at their start held the entry `NAME=value`.
+/// The live processes whose initial environment contains `entry` (`NAME=value`).
 pub(crate) fn with_environment(entry: &str) -> Vec<Process> {
     let has_entry = |pid| {
         let environment = fs::read(file(pid, "environ")).unwrap_or_default();
         let mut rest = environment.as_slice();
-        // By the standard library's search, which is optimised even where the tests are not.
+        // `CStr` uses the standard library's search, which is optimised even in a debug build.
         let mut entries = std::iter::from_fn(|| {
             let found = std::ffi::CStr::from_bytes_until_nul(rest).ok()?.to_bytes();
             rest = &rest[found.len() + 1..];

@@ -1,5 +1,5 @@
-//! What the test programs without a test harness share (`make trials`, `make chaos`): settings from the
-//! environment, an end in good order, and this program itself as one of the processes that it starts.
+//! Shared by the test programs that have no test harness (trials, chaos, fuzz): settings from the
+//! environment, graceful shutdown, and re-executing the test program as a helper process.
 
 use std::env;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,57 +26,56 @@ pub(crate) fn random_seed() -> u64 {
     u64::from(now.subsec_nanos()) ^ now.as_secs() << 20 & 0xffff_ffff
 }
 
-/// The file under test: `REDLOCK_RUN_BIN`, or the one just built.
+/// The program under test: `REDLOCK_RUN_BIN`, or the one just built.
 pub(crate) fn under_test() -> Result<String, String> {
     let program = text("REDLOCK_RUN_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_redlock-run").to_owned());
     let path = std::fs::canonicalize(&program).map_err(|error| format!("{program}: {error}"))?;
     Ok(path.to_string_lossy().into_owned())
 }
 
-/// This program's own file.
+/// The path of this test program.
 pub(crate) fn own_file() -> String {
-    let path = env::current_exe().expect("a program has a file");
-    path.to_str().expect("a path of ordinary characters").to_owned()
+    let path = env::current_exe().expect("the test program's path");
+    path.to_str().expect("a UTF-8 path").to_owned()
 }
 
-/// What the words behind a test program's name want of it: all of it, or nothing, when they ask for other
-/// tests or only for a list.
-pub(crate) fn is_wanted(name: &str, words: &[&str]) -> bool {
-    if words.contains(&"--ignored") {
+/// Whether the arguments of `cargo test` select the test program `name`. With `--list`, prints the name and returns false.
+pub(crate) fn is_wanted(name: &str, args: &[&str]) -> bool {
+    if args.contains(&"--ignored") {
         return false;
     }
-    if words.contains(&"--list") {
+    if args.contains(&"--list") {
         println!("{name}: test");
         return false;
     }
-    let mut filters = words.iter().filter(|word| !word.starts_with('-')).peekable();
+    let mut filters = args.iter().filter(|word| !word.starts_with('-')).peekable();
     let all = filters.peek().is_none();
     all || filters.any(|filter| name.contains(filter))
 }
 
 static STOP: AtomicBool = AtomicBool::new(false);
 
-/// Somebody wants all of this to end.
+/// Whether a signal has requested a shutdown.
 pub(crate) fn is_to_end() -> bool {
     STOP.load(Ordering::Relaxed)
 }
 
-/// From now on the first signal asks for an end in good order, and the second ends this program at once. A
-/// handler, because a blocked signal would be blocked in every process that this one starts.
+/// Makes the first INT, TERM or HUP request a graceful shutdown, and the second exit immediately. This uses a
+/// handler because child processes would inherit a blocked signal.
 pub(crate) fn end_on_signals() {
-    extern "C" fn note(_: i32) {
+    extern "C" fn request_stop(_: i32) {
         if STOP.swap(true, Ordering::Relaxed) {
             // SAFETY: _exit has no preconditions.
             unsafe { libc::_exit(130) }
         }
     }
-    let action = SigAction::new(SigHandler::Handler(note), SaFlags::SA_RESTART, SigSet::empty());
+    let action = SigAction::new(SigHandler::Handler(request_stop), SaFlags::SA_RESTART, SigSet::empty());
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
         // SAFETY: the handler touches an atomic and _exit, nothing else.
         let before = unsafe { sigaction(signal, &action) }.expect("to handle signals");
         if !matches!(before.handler(), SigHandler::SigDfl) {
-            // `nohup make trials &`: it was ignored, and has a handler from `signals.rs` instead.
-            // SAFETY: as it was.
+            // The signal was ignored at startup (`nohup make trials &`): keep the empty handler from `signals.rs`.
+            // SAFETY: this restores the previous action.
             unsafe { sigaction(signal, &before) }.expect("to handle signals");
         }
     }

@@ -1,4 +1,4 @@
-//! A proxy in front of a server that can spoil the way to it, switched while a run uses it.
+//! A proxy that injects network faults between a run and its server. The fault can be changed at any time.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::thread;
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use super::pump::{self, Line, Mode, Seen};
+use super::pump::{self, Mode, ProxyState, Seen};
 use super::server::Server;
 
 /// A proxy on a unix socket beside the server's, or on a loopback port.
 pub(crate) struct Proxy {
     url: String,
-    line: Arc<Line>,
+    state: Arc<ProxyState>,
 }
 
 impl Proxy {
@@ -37,12 +37,12 @@ impl Proxy {
 
     fn serve(server: &Server, listener: &Socket, url: String) -> Self {
         listener.listen(128).expect("to listen");
-        let line = Arc::new(Line::default());
-        let shared = Arc::clone(&line);
+        let state = Arc::new(ProxyState::default());
+        let shared = Arc::clone(&state);
         let listener = listener.try_clone().expect("a second handle");
         let target = server.socket();
         thread::spawn(move || accept_all(&listener, &target, &shared));
-        Self { url, line }
+        Self { url, state }
     }
 
     /// The proxy's URL.
@@ -52,51 +52,51 @@ impl Proxy {
 
     /// Switches the fault, for open connections too.
     pub(crate) fn set(&self, mode: Mode) {
-        self.line.set(mode);
+        self.state.set(mode);
     }
 
-    /// From now on the server gets `by` wherever a client sends the command `name`: so a proxy answers
-    /// some commands itself, here without losing the order of the replies.
+    /// Replaces each command `name` with `by` from now on. This simulates a proxy that answers some commands
+    /// itself, and keeps the replies in order.
     pub(crate) fn replace(&self, name: &str, by: &[&str]) {
-        self.line.replace(name, redis::Cmd::new().arg(by).get_packed_command());
+        self.state.replace(name, redis::Cmd::new().arg(by).get_packed_command());
     }
 
-    /// From now on the command `name` is refused in these words.
-    pub(crate) fn refuse(&self, name: &str, words: &str) {
-        self.replace(name, &["EVAL", "return redis.error_reply(ARGV[1])", "0", words]);
+    /// Answers the command `name` with the error `message` from now on.
+    pub(crate) fn refuse(&self, name: &str, message: &str) {
+        self.replace(name, &["EVAL", "return redis.error_reply(ARGV[1])", "0", message]);
     }
 
-    /// What has gone through so far.
+    /// The traffic so far.
     pub(crate) fn seen(&self) -> Seen {
-        self.line.seen()
+        self.state.seen()
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.line.close();
+        self.state.close();
     }
 }
 
-/// Takes connections until the proxy is dropped, each with its own to the server.
-fn accept_all(listener: &Socket, target: &Path, line: &Arc<Line>) {
+/// Accepts clients until the proxy is dropped, and opens a server connection for each.
+fn accept_all(listener: &Socket, target: &Path, state: &Arc<ProxyState>) {
     listener.set_nonblocking(true).expect("a listener");
     loop {
-        let phase = line.phase();
-        if phase.is_last() {
+        let phase = state.phase();
+        if phase.is_closed() {
             return;
         }
-        if !phase.brings(listener) {
+        if !phase.wait_readable(listener) {
             continue;
         }
-        // The client may have left the queue again.
+        // The client may have disconnected already.
         let Ok((client, _)) = listener.accept() else { continue };
-        line.count_connection();
+        state.count_connection();
         let address = SockAddr::unix(target).expect("the server's socket");
         let server = Socket::new(Domain::UNIX, Type::STREAM, None).expect("a socket");
-        // A server that is down: the client sees its connection closed.
+        // If the server is down, the client's connection is closed.
         if server.connect(&address).is_ok() {
-            pump::connect(&client, &server, line);
+            pump::connect(&client, &server, state);
         }
     }
 }

@@ -61,7 +61,7 @@ impl Pty {
         master.write_all(text.as_bytes()).expect("a terminal");
     }
 
-    /// Reads until new output holds `pattern`, and returns the new output up to its end.
+    /// Reads until the new output contains `pattern`. Returns the new output up to and including the match.
     #[track_caller]
     pub(crate) fn read_until(&mut self, pattern: &str) -> String {
         let end = Instant::now() + SOON;
@@ -98,10 +98,10 @@ impl Pty {
         self.master = None;
     }
 
-    /// Waits for the leader's end.
+    /// Waits for the session leader to exit.
     #[track_caller]
     pub(crate) fn wait(&mut self) -> ExitStatus {
-        wait_for("the end of the session's leader", SOON, || {
+        wait_for("the session leader exits", SOON, || {
             if self.master.is_some() {
                 self.read_some(Duration::ZERO);
             }
@@ -113,7 +113,7 @@ impl Pty {
         self.master.as_ref().expect("not hung up")
     }
 
-    /// Whether anything was there to be read within `limit`.
+    /// Waits up to `limit` for output and reads it. Returns whether there was any.
     fn read_some(&mut self, limit: Duration) -> bool {
         let timeout = PollTimeout::try_from(limit).expect("a short time");
         let mut fds = [PollFd::new(self.master().as_fd(), PollFlags::POLLIN)];
@@ -147,7 +147,7 @@ fn new_output_may_come(child: &mut Child) -> bool {
     matches!(child.try_wait(), Ok(None))
 }
 
-/// Both ends close on exec: a leaked one in some other test's child would undo a hang-up.
+/// Opens a pty. Both ends are close-on-exec: an end that leaked into another test's child would prevent a hang-up.
 fn open() -> (File, File) {
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
     let master = posix_openpt(flags).expect("a pty");

@@ -1,4 +1,4 @@
-//! The inside of the fault proxy: what happens to the bytes of one connection.
+//! Forwards the bytes of the fault proxy's connections, and applies the current fault to them.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::Shutdown;
@@ -17,31 +17,30 @@ use super::resp;
 /// What the proxy does to traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Nothing.
+    /// Traffic is forwarded unchanged.
     Pass,
-    /// Replies come later by this much.
+    /// Replies are delayed by this much.
     Delay(Duration),
     /// Connections stay up and nothing moves in either direction; what was sent meanwhile
     /// arrives when the mode is switched back, as after a network that was cut.
     BlackHole,
-    /// Requests arrive and are carried out; replies are thrown away, and with the next mode the connections
-    /// that lost one end.
+    /// Requests are executed, but replies are dropped. Connections that lost a reply are closed at the next mode change.
     SwallowReplies,
-    /// Requests arrive and are carried out; replies come when the mode is switched.
+    /// Requests are executed, but replies are held back until the next mode change.
     HoldReplies,
     /// Replies come one byte at a time, this far apart.
     Trickle(Duration),
-    /// Every second connection is slower by this, in both directions: what is sent later, over a new
-    /// connection, may come first.
+    /// Every second connection is delayed by this much in both directions, so a later request on a new
+    /// connection can arrive first.
     Overtake(Duration),
     /// Connections, open and new ones, are reset.
     Reset,
 }
 
-/// What has gone through a proxy.
+/// The traffic that a proxy has seen.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
-    /// Connections taken.
+    /// Connections accepted.
     pub(crate) connections: usize,
     /// How often a client began to send after it had been answered (or had just connected).
     pub(crate) round_trips: usize,
@@ -50,22 +49,22 @@ pub(crate) struct Seen {
 }
 
 /// State that all connections of one proxy share.
-pub(super) struct Line {
+pub(super) struct ProxyState {
     phase: Mutex<Arc<Phase>>,
     /// A command's name, and what the server gets in its place.
     replaced: Mutex<Option<(String, Vec<u8>)>>,
     seen: Mutex<Seen>,
 }
 
-/// The time from one switch of the mode to the next. Whoever waits for something else waits for its end too.
+/// The period between two mode changes. Every wait in the proxy also ends when the phase ends.
 pub(super) struct Phase {
     /// `None`: the proxy was dropped.
     mode: Option<Mode>,
-    /// Readable, for all who look, once this phase is over.
+    /// Becomes readable, and stays so, when this phase ends.
     over: EventFd,
 }
 
-impl Default for Line {
+impl Default for ProxyState {
     fn default() -> Self {
         Self {
             phase: Mutex::new(Phase::new(Some(Mode::Pass))),
@@ -75,7 +74,7 @@ impl Default for Line {
     }
 }
 
-impl Line {
+impl ProxyState {
     pub(super) fn set(&self, mode: Mode) {
         self.begin(Phase::new(Some(mode)));
     }
@@ -85,24 +84,24 @@ impl Line {
     }
 
     fn begin(&self, phase: Arc<Phase>) {
-        let before = std::mem::replace(&mut *self.phase.lock().expect("no panic with it"), phase);
+        let before = std::mem::replace(&mut *self.phase.lock().expect("not poisoned"), phase);
         before.over.write(1).expect("an eventfd");
     }
 
     pub(super) fn phase(&self) -> Arc<Phase> {
-        Arc::clone(&self.phase.lock().expect("no panic with it"))
+        Arc::clone(&self.phase.lock().expect("not poisoned"))
     }
 
     pub(super) fn replace(&self, name: &str, by: Vec<u8>) {
-        *self.replaced.lock().expect("no panic with it") = Some((name.into(), by));
+        *self.replaced.lock().expect("not poisoned") = Some((name.into(), by));
     }
 
     pub(super) fn seen(&self) -> Seen {
-        self.seen.lock().expect("no panic with it").clone()
+        self.seen.lock().expect("not poisoned").clone()
     }
 
     pub(super) fn count_connection(&self) {
-        self.seen.lock().expect("no panic with it").connections += 1;
+        self.seen.lock().expect("not poisoned").connections += 1;
     }
 }
 
@@ -113,20 +112,20 @@ impl Phase {
     }
 
     /// The proxy was dropped.
-    pub(super) fn is_last(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.mode.is_none()
     }
 
-    /// Waits until there is something to read from `socket`; false: this phase is over first.
-    pub(super) fn brings(&self, socket: &Socket) -> bool {
+    /// Waits until `socket` is readable. Returns false if the phase ends first.
+    pub(super) fn wait_readable(&self, socket: &Socket) -> bool {
         let mut ready = [self.end(), PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
         while poll(&mut ready, PollTimeout::NONE).is_err() {}
         !ready[0].any().unwrap_or(true)
     }
 
     /// Waits until this phase is over, and at most for `length`.
-    fn wait_out(&self, length: Option<Duration>) {
-        // Rounded up: a delay of less than a millisecond is one, too.
+    fn wait_for_end(&self, length: Option<Duration>) {
+        // Round up, so that a delay below one millisecond does not become zero.
         let length = length.map(|length| length + Duration::from_micros(999));
         let limit = length.map_or(PollTimeout::NONE, |length| length.try_into().expect("a short time"));
         while poll(&mut [self.end()], limit).is_err() {}
@@ -137,24 +136,24 @@ impl Phase {
     }
 }
 
-/// One connection: the two sockets, and whose turn it is.
+/// State that the two directions of a connection share.
 struct Connection {
-    line: Arc<Line>,
-    /// Others may overtake it.
+    state: Arc<ProxyState>,
+    /// `Mode::Overtake` delays this connection.
     is_slow: bool,
-    /// The last bytes came from the client: more of them are the same round trip.
+    /// The last bytes came from the client, so further bytes from it belong to the same round trip.
     client_is_sending: AtomicBool,
-    /// The beginning of a command whose end has not come yet; only where commands are replaced.
-    begun: Mutex<Vec<u8>>,
+    /// The part of a command received so far. Used only when commands are replaced.
+    partial: Mutex<Vec<u8>>,
 }
 
 /// Starts moving bytes between `client` and `server` in both directions.
-pub(super) fn connect(client: &Socket, server: &Socket, line: &Arc<Line>) {
+pub(super) fn connect(client: &Socket, server: &Socket, state: &Arc<ProxyState>) {
     let connection = Arc::new(Connection {
-        line: Arc::clone(line),
-        is_slow: line.seen.lock().expect("no panic with it").connections % 2 == 1,
+        state: Arc::clone(state),
+        is_slow: state.seen.lock().expect("not poisoned").connections % 2 == 1,
         client_is_sending: AtomicBool::new(false),
-        begun: Mutex::default(),
+        partial: Mutex::default(),
     });
     let clone = |socket: &Socket| socket.try_clone().expect("a second handle");
     let (from, to) = (clone(client), clone(server));
@@ -169,15 +168,15 @@ impl Connection {
     fn pump(&self, from: &Socket, to: &Socket, forward: fn(&Self, &Socket, &[u8]) -> io::Result<()>) {
         let mut buffer = [0; 16 * 1024];
         loop {
-            let phase = self.line.phase();
+            let phase = self.state.phase();
             if matches!(phase.mode, None | Some(Mode::Reset)) {
                 break;
             }
-            if !phase.brings(from) {
+            if !phase.wait_readable(from) {
                 continue;
             }
             if let (Some(Mode::Overtake(length)), true) = (phase.mode, self.is_slow) {
-                phase.wait_out(Some(length));
+                phase.wait_for_end(Some(length));
             }
             match (&*from).read(&mut buffer) {
                 Ok(length @ 1..) if forward(self, to, &buffer[..length]).is_ok() => {}
@@ -188,7 +187,7 @@ impl Connection {
     }
 
     fn end(&self, from: &Socket, to: &Socket) {
-        if self.line.phase().mode == Some(Mode::Reset) {
+        if self.state.phase().mode == Some(Mode::Reset) {
             // Closing with a linger of zero sends RST; the other direction's thread closes too.
             let _ = from.set_linger(Some(Duration::ZERO));
             let _ = to.set_linger(Some(Duration::ZERO));
@@ -201,19 +200,19 @@ impl Connection {
         self.count(bytes);
         self.wait_while(&[Mode::BlackHole])?;
         let mut server = server;
-        match &*self.line.replaced.lock().expect("no panic with it") {
+        match &*self.state.replaced.lock().expect("not poisoned") {
             Some((name, by)) => server.write_all(&self.with_replaced(bytes, name, by)),
             None => server.write_all(bytes),
         }
     }
 
-    /// The whole commands that `bytes` complete, with `by` for each that is called `name`.
+    /// Buffers `bytes` and returns the complete commands, with each command `name` replaced by `by`.
     fn with_replaced(&self, bytes: &[u8], name: &str, by: &[u8]) -> Vec<u8> {
-        let mut begun = self.begun.lock().expect("no panic with it");
-        begun.extend_from_slice(bytes);
+        let mut partial = self.partial.lock().expect("not poisoned");
+        partial.extend_from_slice(bytes);
         let mut whole = Vec::new();
-        while let Some(length) = resp::length_of_command(&begun) {
-            let command: Vec<u8> = begun.drain(..length).collect();
+        while let Some(length) = resp::length_of_command(&partial) {
+            let command: Vec<u8> = partial.drain(..length).collect();
             whole.extend_from_slice(if resp::is_called(&command, name) { by } else { &command });
         }
         whole
@@ -224,17 +223,17 @@ impl Connection {
         self.client_is_sending.store(false, Ordering::Relaxed);
         let mut client = client;
         match phase.mode {
-            // A stream never goes on behind a gap.
+            // A real stream cannot skip bytes, so the connection must end after a dropped reply.
             Some(Mode::SwallowReplies) => {
-                phase.wait_out(None);
+                phase.wait_for_end(None);
                 Err(io::ErrorKind::ConnectionReset.into())
             }
-            Some(Mode::Trickle(apart)) => trickle(client, bytes, &phase, apart),
+            Some(Mode::Trickle(interval)) => trickle(client, bytes, &phase, interval),
             Some(Mode::Delay(length)) => {
-                phase.wait_out(Some(length));
+                phase.wait_for_end(Some(length));
                 client.write_all(bytes)
             }
-            // The mode was switched while it read: what comes with a reset is lost.
+            // The mode changed during the read. A reset discards data in transit.
             Some(Mode::Reset) => Err(io::ErrorKind::ConnectionReset.into()),
             _ => client.write_all(bytes),
         }
@@ -243,9 +242,9 @@ impl Connection {
     /// Waits until the proxy is in none of these modes.
     fn wait_while(&self, modes: &[Mode]) -> io::Result<Arc<Phase>> {
         loop {
-            let phase = self.line.phase();
+            let phase = self.state.phase();
             match phase.mode {
-                Some(mode) if modes.contains(&mode) => phase.wait_out(None),
+                Some(mode) if modes.contains(&mode) => phase.wait_for_end(None),
                 Some(_) => return Ok(phase),
                 None => return Err(io::ErrorKind::BrokenPipe.into()),
             }
@@ -253,7 +252,7 @@ impl Connection {
     }
 
     fn count(&self, bytes: &[u8]) {
-        let mut seen = self.line.seen.lock().expect("no panic with it");
+        let mut seen = self.state.seen.lock().expect("not poisoned");
         if !self.client_is_sending.swap(true, Ordering::Relaxed) {
             seen.round_trips += 1;
         }
@@ -261,11 +260,11 @@ impl Connection {
     }
 }
 
-/// Sends single bytes, and all that is left at once when `phase` is over.
-fn trickle(mut client: &Socket, bytes: &[u8], phase: &Phase, apart: Duration) -> io::Result<()> {
+/// Sends one byte at a time. Once `phase` has ended, sends the rest without delay.
+fn trickle(mut client: &Socket, bytes: &[u8], phase: &Phase, interval: Duration) -> io::Result<()> {
     for byte in bytes {
         client.write_all(&[*byte])?;
-        phase.wait_out(Some(apart));
+        phase.wait_for_end(Some(interval));
     }
     Ok(())
 }

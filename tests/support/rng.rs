@@ -1,4 +1,4 @@
-//! Random numbers that come back with their seed, on every machine.
+//! Seeded random numbers, reproducible on every machine.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -7,11 +7,10 @@ use std::time::Duration;
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// The generator of one trial (or one deck) under `seed`: trials do not depend on each other,
-    /// so that one of them can be repeated alone.
+    /// The generator for one `stream` of `seed`. Each trial uses its own stream, so that it can be repeated alone.
     pub(crate) fn new(seed: u64, stream: u64) -> Self {
         let mut rng = Self(seed ^ stream.wrapping_mul(0xd1b5_4a32_d192_ed03));
-        // Neighbouring streams must not begin alike.
+        // Discard the first values, so that adjacent streams do not start alike.
         rng.next();
         rng.next();
         rng
@@ -45,11 +44,10 @@ impl Rng {
         choices[usize::try_from(self.number(0..choices.len() as u64)).expect("an index")]
     }
 
-    /// Shuffles `cards`.
-    pub(crate) fn shuffle<T>(&mut self, cards: &mut [T]) {
-        for last in (1..cards.len()).rev() {
+    pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
             let chosen = self.number(0..last as u64 + 1);
-            cards.swap(last, usize::try_from(chosen).expect("an index"));
+            items.swap(last, usize::try_from(chosen).expect("an index"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Building a run of the program: a clean environment, the test's own Redis, all of it stated.
+//! A builder for runs of the program, with a clean environment and the test's own Redis.
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -23,43 +23,43 @@ pub(crate) const PROGRAM: &str = match option_env!("REDLOCK_RUN_BUILT") {
     None => env!("CARGO_BIN_EXE_redlock-run"),
 };
 
-/// Every process of a run carries this variable, so that strays can be found by it.
-const MARK: &str = "TEST_RUN_MARK";
+/// Every process of a run inherits this variable, which identifies leftover processes.
+const MARKER: &str = "TEST_RUN_MARK";
 
 /// A run that is about to start.
 pub(crate) struct Run {
     command: Command,
     server: Option<Client>,
-    mark: String,
+    marker: String,
 }
 
 impl Run {
-    /// A run against `server`'s unix socket, told to it by `REDLOCK_RUN_URL`.
+    /// A run with `REDLOCK_RUN_URL` set to `server`'s unix socket.
     pub(crate) fn on<A: AsRef<OsStr>>(server: &Server, args: impl IntoIterator<Item = A>) -> Self {
         let mut run = Self::without_url(args).env("REDLOCK_RUN_URL", server.url());
         run.server = Some(server.redis.clone());
         run
     }
 
-    /// A run that is told of no Redis.
+    /// A run without `REDLOCK_RUN_URL`.
     pub(crate) fn without_url<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Self {
         Self::of(PROGRAM, args)
     }
 
-    /// A run of another program in the same surroundings, to compare with.
+    /// A run of any program, in the same clean environment.
     pub(crate) fn of<A: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: impl IntoIterator<Item = A>) -> Self {
-        let mark = new_mark();
+        let marker = new_marker();
         let mut command = Command::new(program);
         command
             .args(args)
             .env_clear()
             .env("PATH", path_with_the_program())
-            // Not the settings of this machine.
+            // Ignore the host's settings file.
             .env("REDLOCK_RUN_CONFIG", "/dev/null")
-            .env(MARK, &mark)
+            .env(MARKER, &marker)
             .stdin(Stdio::null());
-        let mark = format!("{MARK}={mark}");
-        Self { command, server: None, mark }
+        let marker = format!("{MARKER}={marker}");
+        Self { command, server: None, marker }
     }
 
     /// Adds an environment variable.
@@ -68,7 +68,7 @@ impl Run {
         self
     }
 
-    /// Forbids it what Docker forbade before 20.10.10.
+    /// Makes clone3(2) fail, as Docker does before 20.10.10.
     pub(crate) fn in_old_docker(mut self) -> Self {
         forbid_clone3(&mut self.command);
         self
@@ -89,14 +89,13 @@ impl Run {
         self
     }
 
-    /// Starts it as a shell with job control does: in a process group of its own, which this process could
-    /// resume.
+    /// Starts the run in its own process group, as a shell with job control does, so that it can be stopped and resumed.
     pub(crate) fn resumable(mut self) -> Self {
         self.command.process_group(0);
         self
     }
 
-    /// Runs it to its end.
+    /// Starts the run and waits for it to exit.
     #[track_caller]
     pub(crate) fn finish(self) -> Outcome {
         self.spawn().finish()
@@ -110,9 +109,9 @@ impl Run {
         self.spawn_with_stderr(shared.into(), stderr)
     }
 
-    /// Starts it with a stderr of the test's own; `seen` is what is read as its stderr.
+    /// Starts the run with a custom `stderr`. Assertions on stderr read the file `captured` instead.
     #[track_caller]
-    pub(crate) fn spawn_with_stderr(mut self, stderr: Stdio, seen: File) -> Running {
+    pub(crate) fn spawn_with_stderr(mut self, stderr: Stdio, captured: File) -> Running {
         let stdout = output_file();
         let shared = stdout.try_clone().expect("a second handle");
         self.command.stdout(shared).stderr(stderr);
@@ -120,12 +119,12 @@ impl Run {
         let started = Instant::now();
         let child = self.command.spawn().expect("the program to start");
         Running {
-            shown: self.shown(),
+            command_line: self.command_line(),
             child,
             stdout,
-            stderr: seen,
+            stderr: captured,
             server: self.server.take(),
-            mark: self.mark,
+            marker: self.marker,
             started,
         }
     }
@@ -136,13 +135,13 @@ impl Run {
     }
 
     /// The command line as a failing test shows it.
-    fn shown(&self) -> String {
+    fn command_line(&self) -> String {
         let program = self.command.get_program().display();
-        let mut shown = program.to_string();
+        let mut command_line = program.to_string();
         for argument in self.command.get_args() {
-            let _ = write!(shown, " '{}'", argument.display());
+            let _ = write!(command_line, " '{}'", argument.display());
         }
-        shown
+        command_line
     }
 }
 
@@ -150,14 +149,14 @@ fn output_file() -> File {
     tempfile::tempfile().expect("a file for output")
 }
 
-/// PATH with the program's directory first, so that jobs can say `redlock-run`.
+/// PATH with the program's directory first, so that jobs can call `redlock-run`.
 pub(crate) fn path_with_the_program() -> String {
     let folder = Path::new(PROGRAM).parent().expect("a directory");
     let path = std::env::var("PATH").expect("PATH is set");
     format!("{}:{path}", folder.display())
 }
 
-fn new_mark() -> String {
+fn new_marker() -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     format!("{}-{number}", std::process::id())

@@ -1,4 +1,4 @@
-//! A run that has started: watched, signalled, and killed with its whole job when dropped.
+//! A started run, which a test can observe and signal. Dropping it kills the run and its whole job.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -12,17 +12,17 @@ use super::outcome::Outcome;
 use super::proc::{self, Process};
 use super::wait::{SOON, wait_for, wait_until};
 
-/// No run of any test takes as long as this; promises about time are checked by `within`.
+/// A timeout that no passing test reaches. Use `Outcome::within` to check how long a run takes.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A started run.
 pub(crate) struct Running {
-    pub(super) shown: String,
+    pub(super) command_line: String,
     pub(super) child: Child,
     pub(super) stdout: File,
     pub(super) stderr: File,
     pub(super) server: Option<Client>,
-    pub(super) mark: String,
+    pub(super) marker: String,
     pub(super) started: Instant,
 }
 
@@ -49,52 +49,54 @@ impl Running {
 
     /// Every living process of this run, the wrapper included.
     pub(crate) fn processes(&self) -> Vec<Process> {
-        proc::with_environment(&self.mark)
+        proc::with_environment(&self.marker)
     }
 
-    /// What has come out on stdout so far.
     pub(crate) fn stdout_so_far(&self) -> String {
         text(&contents(&self.stdout))
     }
 
-    /// What has come out on stderr so far.
     pub(crate) fn stderr_so_far(&self) -> String {
         text(&contents(&self.stderr))
     }
 
-    /// Waits until stdout holds `wanted`.
+    /// Waits until stdout contains `expected`.
     #[track_caller]
-    pub(crate) fn wait_for_stdout(&mut self, wanted: &str) {
-        self.wait_while_it_runs(&format!("{wanted:?} on stdout"), |run| run.stdout_so_far().contains(wanted));
+    pub(crate) fn wait_for_stdout(&mut self, expected: &str) {
+        self.wait_while_it_runs(&format!("{expected:?} on stdout"), |run| {
+            run.stdout_so_far().contains(expected)
+        });
     }
 
-    /// Waits until stderr holds `wanted`.
+    /// Waits until stderr contains `expected`.
     #[track_caller]
-    pub(crate) fn wait_for_stderr(&mut self, wanted: &str) {
-        self.wait_while_it_runs(&format!("{wanted:?} on stderr"), |run| run.stderr_so_far().contains(wanted));
+    pub(crate) fn wait_for_stderr(&mut self, expected: &str) {
+        self.wait_while_it_runs(&format!("{expected:?} on stderr"), |run| {
+            run.stderr_so_far().contains(expected)
+        });
     }
 
-    /// Waits until the job, which prints its own pid as its first line, has done so.
+    /// Waits until the job has printed its pid, which must be its first line, and returns that process.
     #[track_caller]
     pub(crate) fn job(&mut self) -> Process {
         self.wait_for_stdout("\n");
         let stdout = self.stdout_so_far();
         let pid = stdout.lines().next().and_then(|line| line.parse().ok());
-        let pid = pid.unwrap_or_else(|| panic!("the job's pid first: {stdout:?}"));
+        let pid = pid.unwrap_or_else(|| panic!("the first line is not the job's pid: {stdout:?}"));
         Process::find(pid).unwrap_or_else(|| panic!("the job {pid} is gone already"))
     }
 
     #[track_caller]
     fn wait_while_it_runs(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
-        let mut over = false;
-        wait_until(&format!("{what} of {}", self.shown), SOON, || {
+        let mut exited = false;
+        wait_until(&format!("{what} of {}", self.command_line), SOON, || {
             let met = condition(self);
-            let was_over = over;
-            over = self.status().is_some();
+            let had_exited = exited;
+            exited = self.status().is_some();
             assert!(
-                met || !was_over,
-                "it ended without {what}:\n{}\nstdout {:?}\nstderr {:?}",
-                self.shown,
+                met || !had_exited,
+                "the run exited without {what}:\n{}\nstdout {:?}\nstderr {:?}",
+                self.command_line,
                 self.stdout_so_far(),
                 self.stderr_so_far()
             );
@@ -102,21 +104,21 @@ impl Running {
         });
     }
 
-    /// Its status, once it has ended.
+    /// The exit status; `None` while the wrapper is running.
     pub(crate) fn status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("our child")
     }
 
-    /// Waits for its end, which must come within `LIMIT` from now.
+    /// Waits for the run to exit. Panics after `LIMIT`.
     #[track_caller]
     pub(crate) fn finish(&mut self) -> Outcome {
         let end = Instant::now() + LIMIT;
-        let status = wait_for("the end of a run", LIMIT + SOON, || {
+        let status = wait_for("the run exits", LIMIT + SOON, || {
             let status = self.status();
             assert!(
                 status.is_some() || Instant::now() < end,
-                "no end within {LIMIT:?}: {}\nstdout {:?}\nstderr {:?}",
-                self.shown,
+                "still running after {LIMIT:?}: {}\nstdout {:?}\nstderr {:?}",
+                self.command_line,
                 self.stdout_so_far(),
                 self.stderr_so_far()
             );
@@ -127,7 +129,7 @@ impl Running {
 
     fn outcome(&self, status: ExitStatus) -> Outcome {
         Outcome::new(
-            self.shown.clone(),
+            self.command_line.clone(),
             status,
             contents(&self.stdout),
             contents(&self.stderr),
@@ -138,7 +140,7 @@ impl Running {
 }
 
 impl Drop for Running {
-    /// Kills the wrapper and whatever is left of its job, also after the run has ended.
+    /// Kills the wrapper and any remaining processes of its job, even if the run has exited.
     fn drop(&mut self) {
         let mut left = self.processes();
         if matches!(self.child.try_wait(), Ok(None)) {
@@ -152,7 +154,7 @@ impl Drop for Running {
     }
 }
 
-/// All of a file that another process is still writing, without moving its offset.
+/// Reads a whole file without moving its offset, which the writing process shares.
 fn contents(file: &File) -> Vec<u8> {
     let length = file.metadata().map_or(0, |data| data.len());
     let mut bytes = vec![0; usize::try_from(length).expect("short output")];

@@ -18,9 +18,9 @@ use super::wait::{SOON, wait_until};
 /// The name under which the Sentinels know the master.
 pub(crate) const MASTER: &str = "mymaster";
 
-/// What they watch, and they themselves.
+/// The servers and their Sentinels.
 pub(crate) struct Watched {
-    /// The first master, then its replicas.
+    /// The initial master, then its replicas.
     pub(crate) servers: Vec<Server>,
     sentinels: Vec<Sentinel>,
     _dir: TempDir,
@@ -33,7 +33,7 @@ pub(crate) struct Sentinel {
 }
 
 impl Sentinel {
-    /// Starts one with these settings beside `port`, in a file of `dir`. It is asked at `host`.
+    /// Starts a Sentinel on `port`, with `settings` in a configuration file in `dir`. The test connects to it at `host`.
     pub(crate) fn start(
         dir: &Path,
         (host, port): (&str, u16),
@@ -51,7 +51,7 @@ impl Sentinel {
         Self { port, redis, child }
     }
 
-    /// Whether it knows a master with so many replicas, and so many Sentinels.
+    /// Whether this Sentinel sees a healthy master and the given numbers of replicas and Sentinels.
     pub(crate) fn knows(&self, replicas: usize, sentinels: usize) -> bool {
         let seen = self.redis.try_query::<String>(&["INFO", "sentinel"]).unwrap_or_default();
         seen.contains("status=ok,") && seen.contains(&format!("slaves={replicas},sentinels={sentinels}"))
@@ -59,23 +59,23 @@ impl Sentinel {
 }
 
 impl Watched {
-    /// With so many replicas. The servers and the Sentinels can have passwords of their own.
-    pub(crate) fn start(replicas: usize, password: Option<&str>, of_sentinels: Option<&str>) -> Self {
-        let protected = password.map(|password| vec!["--requirepass", password, "--masterauth", password]);
-        let args = protected.unwrap_or_default();
+    /// Starts a master, `replicas` replicas and three Sentinels. `password` is that of the servers.
+    pub(crate) fn start(replicas: usize, password: Option<&str>, sentinel_password: Option<&str>) -> Self {
+        let auth_args = password.map(|password| vec!["--requirepass", password, "--masterauth", password]);
+        let args = auth_args.unwrap_or_default();
         let master = Server::start_on_port_with_password(&args, password);
         let port = master.port().to_string();
         let mut servers = vec![master];
         for _ in 0..replicas {
-            let follows = [&args[..], &["--replicaof", "127.0.0.1", &port]].concat();
-            servers.push(Server::start_on_port_with_password(&follows, password));
+            let replica_args = [&args[..], &["--replicaof", "127.0.0.1", &port]].concat();
+            servers.push(Server::start_on_port_with_password(&replica_args, password));
         }
-        wait_until("the replicas follow", SOON, || {
+        wait_until("the replicas are connected", SOON, || {
             servers[1..]
                 .iter()
                 .all(|replica| replica.redis.query::<String>(&["INFO"]).contains("master_link_status:up"))
         });
-        let dir = tempfile::tempdir().expect("a directory of the test's own");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let mut settings = format!(
             "bind 127.0.0.1\nsentinel monitor {MASTER} 127.0.0.1 {port} 2\n\
              sentinel down-after-milliseconds {MASTER} 3000\nsentinel failover-timeout {MASTER} 4000\n"
@@ -83,10 +83,11 @@ impl Watched {
         if let Some(password) = password {
             let _ = writeln!(settings, "sentinel auth-pass {MASTER} {password}");
         }
-        if let Some(password) = of_sentinels {
+        if let Some(password) = sentinel_password {
             let _ = writeln!(settings, "requirepass {password}\nsentinel sentinel-pass {password}");
         }
-        let sentinel = |_| Sentinel::start(dir.path(), ("127.0.0.1", free_port()), &settings, of_sentinels);
+        let sentinel =
+            |_| Sentinel::start(dir.path(), ("127.0.0.1", free_port()), &settings, sentinel_password);
         let sentinels = (0..3).map(sentinel).collect();
         let watched = Self { servers, sentinels, _dir: dir };
         watched.wait_until_ready(replicas);
@@ -94,7 +95,7 @@ impl Watched {
     }
 
     fn wait_until_ready(&self, replicas: usize) {
-        wait_until("the Sentinels know everybody", Duration::from_secs(30), || {
+        wait_until("the Sentinels know all replicas and each other", Duration::from_secs(30), || {
             self.sentinels.iter().all(|sentinel| sentinel.knows(replicas, 3))
         });
     }
@@ -105,24 +106,24 @@ impl Watched {
         self.sentinels.iter().map(url).collect::<Vec<_>>().join(" ")
     }
 
-    /// The place among the servers of the one that most Sentinels take for the master.
+    /// The index of the server that a majority of the Sentinels report as the master.
     pub(crate) fn master(&self) -> Option<usize> {
-        let named = |sentinel: &Sentinel| {
+        let master_port = |sentinel: &Sentinel| {
             let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER];
             sentinel.redis.try_query::<Vec<String>>(&words).ok()?.get(1)?.parse::<u16>().ok()
         };
-        let ports: Vec<u16> = self.sentinels.iter().filter_map(named).collect();
+        let ports: Vec<u16> = self.sentinels.iter().filter_map(master_port).collect();
         let port = ports.iter().find(|port| ports.iter().filter(|other| other == port).count() > 1)?;
         self.servers.iter().position(|server| server.port() == *port)
     }
 
-    /// Has a replica take over, and waits until everybody knows it.
+    /// Forces a failover, and waits until the new master and a majority of the Sentinels confirm it.
     pub(crate) fn fail_over(&self) {
         let old = self.master();
-        wait_until("a Sentinel is willing", Duration::from_secs(30), || {
+        wait_until("a Sentinel accepts the failover", Duration::from_secs(30), || {
             self.sentinels[0].redis.try_query::<String>(&["SENTINEL", "FAILOVER", MASTER]).is_ok()
         });
-        wait_until("another one is the master", Duration::from_secs(30), || {
+        wait_until("another server is the master", Duration::from_secs(30), || {
             let new = self.master();
             new != old
                 && new.is_some_and(|new| {
@@ -139,8 +140,8 @@ impl Watched {
     }
 
     /// Stops one of the Sentinels as a hung machine would.
-    pub(crate) fn stop_sentinel(&self, place: usize) {
-        let pid = i32::try_from(self.sentinels[place].child.id()).expect("a pid");
+    pub(crate) fn stop_sentinel(&self, index: usize) {
+        let pid = i32::try_from(self.sentinels[index].child.id()).expect("a pid");
         kill(Pid::from_raw(pid), Signal::SIGSTOP).expect("it is our child");
     }
 }

@@ -1,4 +1,4 @@
-//! A redis-server of a test's own: its own directory, socket and port; it never outlives the test.
+//! A private redis-server with its own directory, socket and port. It never outlives its test.
 
 use std::fs::File;
 use std::io;
@@ -18,7 +18,7 @@ use super::borrowed;
 use super::client::Client;
 use super::wait::{SOON, wait_until};
 
-/// Debian's `redis-tools` carries the server under this name; it decides by `argv[0]` what it is.
+/// Debian's `redis-tools` contains the server under this name. The binary chooses its role by `argv[0]`.
 const DEBIAN_SERVER: &str = "/usr/bin/redis-check-rdb";
 
 /// A running (or stopped, or killed) server. Dropping it kills it and removes its directory.
@@ -26,7 +26,7 @@ const DEBIAN_SERVER: &str = "/usr/bin/redis-check-rdb";
 /// The server gets SIGKILL from the kernel when the *thread* that started it ends, so it must
 /// be started by the thread that uses it longest: the test's own.
 pub(crate) struct Server {
-    /// For looking into the server from outside.
+    /// A client for the test's own queries.
     pub(crate) redis: Client,
     dir: TempDir,
     program: PathBuf,
@@ -41,16 +41,16 @@ impl Server {
         Self::start_with(&[])
     }
 
-    /// A server on a unix socket only, with further arguments (they win over the harness's).
+    /// A server on a unix socket only. `args` override the default arguments.
     pub(crate) fn start_with(args: &[&str]) -> Self {
         Self::launch(program(), None, args, None)
     }
 
-    /// The same, with the commands and settings that Redis 7 guards and older ones do not.
+    /// Like `start_with`, and enables DEBUG and the protected settings, which Redis 7 and later disable by default.
     pub(crate) fn start_unlocked(args: &[&str]) -> Self {
-        let unlocks = ["--enable-protected-configs", "yes", "--enable-debug-command", "yes"];
-        let unlocks = if is_redis_6() { &[][..] } else { &unlocks };
-        Self::start_with(&[args, unlocks].concat())
+        let enable = ["--enable-protected-configs", "yes", "--enable-debug-command", "yes"];
+        let enable = if is_redis_6() { &[][..] } else { &enable };
+        Self::start_with(&[args, enable].concat())
     }
 
     /// A server on a unix socket and a free loopback port.
@@ -58,7 +58,7 @@ impl Server {
         Self::launch(program(), Some(free_port()), args, None)
     }
 
-    /// A server on a unix socket only that is another program than usual.
+    /// Like `start_with`, with another server binary.
     pub(crate) fn start_program(program: &Path, args: &[&str]) -> Self {
         Self::launch(program.into(), None, args, None)
     }
@@ -68,16 +68,13 @@ impl Server {
         Self::launch(program(), None, &["--requirepass", password], Some(password.into()))
     }
 
-    /// The same, where the arguments say that it needs a password.
+    /// Like `start_on_port`. The test's client logs in with `password`, which `args` must configure.
     pub(crate) fn start_on_port_with_password(args: &[&str], password: Option<&str>) -> Self {
         Self::launch(program(), Some(free_port()), args, password.map(Into::into))
     }
 
     fn launch(program: PathBuf, port: Option<u16>, args: &[&str], password: Option<String>) -> Self {
-        let dir = tempfile::Builder::new()
-            .prefix("redlock-test-")
-            .tempdir()
-            .expect("a directory of the test's own");
+        let dir = tempfile::Builder::new().prefix("redlock-test-").tempdir().expect("a temporary directory");
         let args: Vec<String> = args.iter().map(ToString::to_string).collect();
         let child = spawn(&program, dir.path(), port, &args);
         let url = format!("unix://{}", socket_in(dir.path()).display());
@@ -90,7 +87,7 @@ impl Server {
     fn wait_until_ready(&self) {
         wait_until("the server is ready", SOON, || {
             let answer = self.redis.try_query::<String>(&["PING"]);
-            answer.map_or_else(|error| speaks(&error) && !is_loading(&error), |_| true)
+            answer.map_or_else(|error| is_reply(&error) && !is_loading(&error), |_| true)
         });
     }
 
@@ -114,7 +111,7 @@ impl Server {
         socket_in(self.dir.path())
     }
 
-    /// The test's own directory, for files of the test too.
+    /// The server's temporary directory. Tests may put their own files in it.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -131,7 +128,7 @@ impl Server {
         self.signal(Signal::SIGSTOP);
     }
 
-    /// Lets a paused server go on.
+    /// Resumes a paused server.
     pub(crate) fn resume(&self) {
         self.signal(Signal::SIGCONT);
     }
@@ -160,8 +157,8 @@ impl Drop for Server {
     }
 }
 
-/// Whether the error is a server's word (NOAUTH, too many clients …), not a failed connection.
-fn speaks(error: &RedisError) -> bool {
+/// Whether the error is a reply from the server (NOAUTH, too many clients …), not a failed connection.
+fn is_reply(error: &RedisError) -> bool {
     error.code().is_some()
 }
 
@@ -201,7 +198,7 @@ pub(super) fn die_with_this_thread(command: &mut Command) {
     }
 }
 
-/// Whether this server can be brought into a state that a test needs; else says that `test` was skipped.
+/// Whether the server is newer than Redis 6, which cannot be put into `state`. If not, reports `test` as skipped.
 pub(crate) fn has(test: &str, state: &str) -> bool {
     let old = is_redis_6();
     if old {
@@ -231,11 +228,11 @@ pub(super) fn program() -> PathBuf {
     program
 }
 
-/// A port that stays free until it is used: below those that the system gives to whoever names none, and each only once.
+/// A port that stays free until it is used: it is below the ephemeral range, and each call returns a different one.
 pub(crate) fn free_port() -> u16 {
     static USED: AtomicU32 = AtomicU32::new(0);
     loop {
-        // Test programs that run at the same time begin elsewhere.
+        // The pid gives concurrent test programs different starting points.
         let number = std::process::id().wrapping_mul(101) + USED.fetch_add(1, Ordering::Relaxed);
         let port = 10_000 + u16::try_from(number % 20_000).expect("a remainder");
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {

@@ -1,7 +1,7 @@
-//! Signals at their defaults for everything that the tests start, whoever started the tests.
+//! Gives every process that the tests start default signal handling, however the tests themselves were started.
 //!
-//! A process inherits which signals are ignored and which are blocked. `nohup make test &` in a script
-//! ignores HUP, INT and QUIT: a job that was started so could not be ended by them.
+//! A process inherits which signals are ignored and which are blocked. For example, `nohup make test &` in a
+//! script ignores HUP, INT and QUIT, so these signals would not end a test's job.
 
 use nix::libc::{self, sighandler_t};
 use nix::sys::signal::SigSet;
@@ -11,8 +11,8 @@ use nix::sys::signal::SigSet;
 #[unsafe(link_section = ".init_array")]
 static BEFORE_MAIN: extern "C" fn() = reset;
 
-/// Unblocks every signal, and replaces "ignored" by a handler that does nothing. The tests still survive
-/// a hang-up, as `nohup` promises, while exec(2) gives what they start the default.
+/// Unblocks every signal, and gives ignored signals an empty handler. The tests still survive a hang-up under
+/// `nohup`, but exec(2) resets the handler to the default in their children.
 extern "C" fn reset() {
     let _ = SigSet::empty().thread_set_mask();
     for signal in (1..=libc::SIGRTMAX()).filter(|signal| is_ignored(*signal)) {
@@ -24,7 +24,7 @@ extern "C" fn reset() {
 extern "C" fn nothing(_: i32) {}
 
 fn is_ignored(signal: i32) -> bool {
-    // SAFETY: a sigaction is plain data, for which all zeroes is a value; the call only writes it.
+    // SAFETY: a sigaction is plain data, for which all zeroes is valid; the call only writes it.
     unsafe {
         let mut now: libc::sigaction = std::mem::zeroed();
         libc::sigaction(signal, std::ptr::null(), &raw mut now) == 0 && now.sa_sigaction == libc::SIG_IGN

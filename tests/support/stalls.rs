@@ -1,5 +1,5 @@
-//! When the machine itself stood still. A limit can only be judged while a thread that does nothing
-//! but sleep is woken in time; a program cannot be quicker than its machine.
+//! Detects machine stalls: periods in which even a thread that only sleeps is not woken on time. Time limits
+//! allow for stalls, because the program cannot run during them either.
 
 use std::num::NonZero;
 use std::sync::{Mutex, Once};
@@ -9,18 +9,18 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::libc;
 
 /// How long the watching threads sleep at a time.
-const NAP: Duration = Duration::from_millis(2);
+const INTERVAL: Duration = Duration::from_millis(2);
 
-/// Waking up later than this is a stand-still; less is what timers and schedulers always take.
+/// Waking up later than this counts as a stall. Shorter delays are normal timer and scheduler latency.
 const TOLERATED: Duration = Duration::from_millis(3);
 
-/// From when until when a thread should have run and did not.
+/// The start and end of a period in which a thread should have run but did not.
 type Stall = (SystemTime, SystemTime);
 
-static SEEN: Mutex<Vec<Stall>> = Mutex::new(Vec::new());
+static STALLS: Mutex<Vec<Stall>> = Mutex::new(Vec::new());
 
-/// Starts to watch, unless somebody has: a thread on each processor, since each has a queue of its own
-/// and one may stand still alone.
+/// Starts the detector, unless it is running. It has one thread per processor, because each processor has its
+/// own run queue and can stall alone.
 pub(crate) fn watch() {
     static WATCHED: Once = Once::new();
     WATCHED.call_once(|| {
@@ -28,16 +28,16 @@ pub(crate) fn watch() {
             thread::spawn(move || {
                 stay_on(processor);
                 loop {
-                    nap();
+                    probe();
                 }
             });
         }
     });
 }
 
-/// How long the machine stood still between `from` and `to`, since it is watched.
+/// The total stall time between `from` and `to`. Stalls before the first call of `watch` are not known.
 pub(crate) fn between(from: SystemTime, to: SystemTime) -> Duration {
-    let mut seen = SEEN.lock().expect("no panic with it").clone();
+    let mut seen = STALLS.lock().expect("not poisoned").clone();
     seen.retain(|(began, ended)| *ended > from && *began < to);
     seen.sort();
     let (mut total, mut counted) = (Duration::ZERO, from);
@@ -49,31 +49,30 @@ pub(crate) fn between(from: SystemTime, to: SystemTime) -> Duration {
     total
 }
 
-/// How long the machine has stood still since `start`.
+/// The total stall time since `start`.
 pub(crate) fn since(start: Instant) -> Duration {
     let now = SystemTime::now();
     between(now - start.elapsed(), now)
 }
 
-/// Asserts that what began at `start` has taken less than `limit`, or more by no more than the machine
-/// itself stood still.
+/// Asserts that less than `limit` has passed since `start`, not counting stalls.
 #[track_caller]
 pub(crate) fn assert_within(what: &str, start: Instant, limit: Duration) {
     let (took, stalled) = (start.elapsed(), since(start));
-    assert!(took < limit + stalled, "{what}: {took:?}, of which {stalled:?} are the machine's");
+    assert!(took < limit + stalled, "{what}: took {took:?}, including {stalled:?} of stalls");
 }
 
-fn nap() {
-    let due = SystemTime::now() + NAP;
-    // How long this really takes is what is measured.
-    thread::sleep(NAP);
+fn probe() {
+    let due = SystemTime::now() + INTERVAL;
+    // A stall shows as oversleeping.
+    thread::sleep(INTERVAL);
     let now = SystemTime::now();
     if now > due + TOLERATED {
-        SEEN.lock().expect("no panic with it").push((due, now));
+        STALLS.lock().expect("not poisoned").push((due, now));
     }
 }
 
-/// Binds this thread to one processor (where that is refused, to none).
+/// Pins this thread to one processor. If that fails, the thread stays unpinned.
 pub(crate) fn stay_on(processor: usize) {
     // SAFETY: a cpu_set_t is plain data, for which all zeroes is the empty set; the call reads it.
     unsafe {

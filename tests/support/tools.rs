@@ -1,28 +1,28 @@
-//! Programs that a test borrows from the machine, and may not find there.
+//! Finds optional programs that some tests need.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// The program `name` in PATH; else says that `test` was skipped.
+/// Finds the program `name` in PATH, or reports `test` as skipped.
 pub(crate) fn find(test: &str, name: &str) -> Option<PathBuf> {
     let found = all(name).into_iter().next();
     if found.is_none() {
-        println!("{test}: skipped, since there is no {name} on this machine");
+        println!("{test}: skipped, since {name} is not installed");
     }
     found
 }
 
-/// Whether this is root, if only in a namespace; else says that `test` was skipped.
+/// Whether the tests run as root, possibly in a user namespace. If not, reports `test` as skipped.
 pub(crate) fn root(test: &str) -> bool {
     let root = nix::unistd::geteuid().is_root();
     if !root {
-        println!("{test}: skipped, since only root can arrange this");
+        println!("{test}: skipped, since it needs root");
     }
     root
 }
 
-/// A Python; not one of the scripts that look for the real one, which take long and are seen as
-/// shells at first. Else says that `test` was skipped.
+/// Finds a Python binary, or reports `test` as skipped. Ignores shim scripts, which are slow and at first
+/// appear as shell processes.
 pub(crate) fn python(test: &str) -> Option<String> {
     let runs = |program: &PathBuf| {
         if std::fs::read(program).is_ok_and(|bytes| bytes.starts_with(b"#!")) {
@@ -35,7 +35,7 @@ pub(crate) fn python(test: &str) -> Option<String> {
     };
     let found = all("python3").into_iter().find(runs);
     if found.is_none() {
-        println!("{test}: skipped, since there is no python3 on this machine");
+        println!("{test}: skipped, since python3 is not installed");
     }
     found?.into_os_string().into_string().ok()
 }

@@ -3,13 +3,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The limit for what should happen "at once": generous, since two noisy cores run all tests
-/// side by side, and only ever waited out by a test that fails.
+/// The timeout for events that should happen immediately. It is generous because all tests may share two busy
+/// cores, and only a failing test waits this long.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
-/// Until the next look at a condition that is waited for since `began`: many tests do that at once, and a look may read
-/// all of /proc.
-fn between_looks(began: Instant) -> Duration {
+/// The pause between two checks of a condition. It grows with the time since `began`, because many tests poll
+/// at once and a check may read all of /proc.
+fn poll_interval(began: Instant) -> Duration {
     (began.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(10))
 }
 
@@ -19,30 +19,28 @@ pub(crate) fn wait_until(what: &str, limit: Duration, mut condition: impl FnMut(
     wait_for(what, limit, || condition().then_some(()));
 }
 
-/// Waits until `look` finds something and returns it; panics, naming `what`, after `limit`.
+/// Waits until `check` finds a value and returns it; panics, naming `what`, after `limit`.
 #[track_caller]
-pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = check() {
             return found;
         }
-        assert!(began.elapsed() < limit, "waited {limit:?} in vain: {what}");
-        // Any condition at all: there is no event that would tell of each.
-        thread::sleep(between_looks(began));
+        assert!(began.elapsed() < limit, "timed out after {limit:?} waiting for: {what}");
+        // Poll, because an arbitrary condition has no event to wait for.
+        thread::sleep(poll_interval(began));
     }
 }
 
-/// Asserts that `condition` goes on holding for `length`.
+/// Asserts that `condition` stays true for `length`.
 ///
-/// The one place where a test spends time on purpose: that something does *not* happen has no
-/// event to wait for.
+/// This is the one place where a test waits for a fixed time: no event shows that something does *not* happen.
 #[track_caller]
 pub(crate) fn stays(what: &str, length: Duration, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while began.elapsed() < length {
-        assert!(condition(), "did not stay so for {length:?}: {what}");
-        // Nothing is waited for but time.
-        thread::sleep(between_looks(began));
+        assert!(condition(), "did not stay true for {length:?}: {what}");
+        thread::sleep(poll_interval(began));
     }
 }

@@ -1,10 +1,10 @@
-//! The faults, and the words that a trial's plan is made of.
+//! The faults, and the steps that a trial's plan consists of.
 
 use nix::sys::signal::Signal;
 
 use crate::support::Mode;
 
-/// What is done to a run.
+/// A fault that is injected into a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     /// `kill -9` of the wrapper.
@@ -13,9 +13,9 @@ pub(crate) enum Fault {
     WrapperStop,
     /// `kill -9` of the guard.
     GuardKill,
-    /// `kill -STOP` of the guard, some times.
+    /// `kill -STOP` of the guard, three times.
     GuardStop,
-    /// The guard is stopped again whenever it goes on, while nothing reaches Redis.
+    /// The guard is stopped every 2 ms, while Redis is unreachable.
     GuardHeld,
     /// Wrapper and guard stopped together for less than the lease.
     PauseShort,
@@ -29,7 +29,7 @@ pub(crate) enum Fault {
     BlackHole,
     /// Replies come byte by byte.
     Trickle,
-    /// Another value at the key.
+    /// The key is overwritten with another value.
     Stolen,
     /// The key is deleted.
     Deleted,
@@ -37,7 +37,7 @@ pub(crate) enum Fault {
     FrozenStart,
 }
 
-/// All faults, with what `FAULT=` and the report call them.
+/// All faults, with their names in `FAULT=` and in the report.
 pub(crate) const FAULTS: [(Fault, &str); 14] = [
     (Fault::WrapperKill, "wrapper-kill"),
     (Fault::WrapperStop, "wrapper-stop"),
@@ -55,68 +55,68 @@ pub(crate) const FAULTS: [(Fault, &str); 14] = [
     (Fault::FrozenStart, "frozen-start"),
 ];
 
-/// One thing that is done at its time.
+/// One step of a plan.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Act {
-    /// A signal to processes of ours.
-    Signal(Who, Signal),
-    /// What the proxy does from now on.
+pub(crate) enum Action {
+    /// Signal the wrapper, the guard, or both.
+    Signal(Target, Signal),
+    /// Change the proxy's mode.
     Network(Mode),
-    /// Redis is stopped, goes on, is killed.
+    /// Stop, resume or kill Redis.
     RedisStop,
     RedisCont,
     RedisKill,
-    /// The key gets a foreign value, or goes.
+    /// Overwrite or delete the key.
     Steal,
     Delete,
 }
 
-/// Who gets a signal; both get it one right after the other.
+/// Which processes get a signal, and in which order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum Target {
     Wrapper,
     Guard,
     WrapperThenGuard,
     GuardThenWrapper,
 }
 
-/// From what on the moment of the fault is counted.
+/// The event from which the fault's delay is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Anchor {
     /// The start of the wrapper.
     Launch,
     /// The lock is in Redis.
     Key,
-    /// All processes of the job are there.
+    /// All processes of the job have started.
     Job,
 }
 
 impl Fault {
-    /// What `FAULT=` and the report call it.
+    /// The fault's name in `FAULT=` and in the report.
     pub(crate) fn name(self) -> &'static str {
         FAULTS.iter().find(|(fault, _)| *fault == self).map_or("?", |(_, name)| name)
     }
 
-    /// It can be inflicted on a run without a guard.
+    /// Whether the fault can be injected into a run without a guard.
     pub(crate) fn needs_no_guard(self) -> bool {
         use Fault::{FrozenStart, GuardHeld, GuardKill, GuardStop, PauseLong, PauseShort};
         !matches!(self, FrozenStart | GuardHeld | GuardKill | GuardStop | PauseLong | PauseShort)
     }
 
-    /// It leaves the wrapper, which must say that the lock was lost under its job; `was_free` when it was
-    /// seen to be.
+    /// Whether the wrapper survives this fault and must report a lost lock. `was_free` says whether the lock
+    /// was taken by another client, stolen or deleted.
     pub(crate) fn loses_the_lock(self, was_free: bool) -> bool {
         use Fault::{
             BlackHole, Deleted, GuardHeld, PauseLong, RedisKill, RedisStop, Stolen, Trickle, WrapperStop,
         };
-        let if_it_was = matches!(
+        let can_lose_it = matches!(
             self,
             BlackHole | Deleted | GuardHeld | PauseLong | RedisStop | Stolen | Trickle | WrapperStop
         );
-        self == RedisKill || if_it_was && was_free
+        self == RedisKill || can_lose_it && was_free
     }
 
-    /// It makes sense at any moment from the wrapper's start on.
+    /// Whether the fault can be injected as soon as the wrapper has started, before there is a job.
     pub(crate) fn may_come_early(self) -> bool {
         use Fault::{
             BlackHole, GuardKill, GuardStop, RedisKill, RedisStop, Trickle, WrapperKill, WrapperStop,

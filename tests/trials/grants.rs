@@ -1,35 +1,34 @@
-//! What Redis has granted, read from its append-only file.
+//! Reads the leases that Redis has granted from its append-only file.
 //!
-//! Redis writes the file before it sends the replies (and never later than that with
-//! `appendfsync no`), with the moments at which leases end as absolute times. So every lease that a
-//! client was told of stands there, and is still to be read when Redis was stopped or killed: no
-//! extension can slip in between a question of ours and the fault.
+//! Redis writes the file before it replies, even with `appendfsync no`, and records expiry as an absolute
+//! time. So the file has every lease that a client knows of, and it can be read while Redis is stopped or
+//! dead. A query could miss a renewal that happens between the query and the fault.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What the server is started with, so that there is such a file.
+/// Server arguments that enable the append-only file.
 pub(crate) const SERVER_ARGS: [&str; 6] =
     ["--appendonly", "yes", "--appendfsync", "no", "--auto-aof-rewrite-percentage", "0"];
 
-/// One change of the key, in the order in which Redis made them.
+/// One change of the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// A value was set; until when (Unix time in ms), if it has an end.
+    /// A value was set. `until` is its expiry (Unix time in ms), if it has one.
     Set { value: Vec<u8>, until: Option<i64> },
-    /// It lasts until then instead.
+    /// The expiry was changed.
     Extended { until: i64 },
-    /// It is gone: released, run out, or deleted by us.
+    /// The key was released, expired, or was deleted by the trial.
     Gone,
 }
 
-/// All changes of `key` in the server whose directory this is.
+/// All changes of `key`, in order. `dir` is the server's directory.
 pub(crate) fn changes(dir: &Path, key: &str) -> Vec<Change> {
     let commands = files(dir).into_iter().flat_map(|file| commands(&fs::read(file).unwrap_or_default()));
     commands.filter_map(|words| change(&words, key.as_bytes())).collect()
 }
 
-/// When the last lease before `foreign` was set (or the last of all) ends; Unix time in ms.
+/// The end of the last lease (Unix time in ms), ignoring all changes from the time that `foreign` was set.
 pub(crate) fn last_lease(changes: &[Change], foreign: &[u8]) -> Option<i64> {
     let ours = changes.iter().take_while(|change| !is_foreign(change, foreign));
     let ends = ours.filter_map(|change| match change {
@@ -40,7 +39,7 @@ pub(crate) fn last_lease(changes: &[Change], foreign: &[u8]) -> Option<i64> {
     ends.last()
 }
 
-/// What came after `foreign` was set: nothing may.
+/// The changes after `foreign` was set. There must be none.
 pub(crate) fn after_foreign<'a>(changes: &'a [Change], foreign: &[u8]) -> &'a [Change] {
     let at = changes.iter().position(|change| is_foreign(change, foreign));
     at.map_or(&[], |at| &changes[at + 1..])
@@ -60,7 +59,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The commands in such a file, the last of which may be incomplete: `*N`, N times `$LENGTH` and a word.
+/// Parses an append-only file, ignoring an incomplete last command. A command is `*N`, then N times `$LENGTH` and a word.
 fn commands(bytes: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let mut found = Vec::new();
     let mut rest = bytes;

@@ -1,21 +1,21 @@
 //! Fault trials: random faults at random moments against random jobs, judged from outside.
 //!
-//! Each trial starts a run with a short lease on a Redis of its own, inflicts a fault (kill -9 and
-//! STOP of wrapper, guard and Redis, dead and trickling networks, a stolen or deleted key, pauses, a
-//! freeze between acquisition and start) and then, reading only Redis and `/proc`, checks that
+//! Each trial starts a run with a short lease on a private Redis and injects a fault: kill -9 or STOP of
+//! wrapper, guard or Redis, a dead or slow network, a stolen or deleted key, a pause, or a freeze between
+//! acquiring the lock and starting the job. Then it checks, reading only Redis and `/proc`, that
 //!
-//! - no process of the job is alive when another client can take the lock that Redis let run out,
-//!   where "dead" is gone, zombie, or exiting;
-//! - a job whose lock was stolen or deleted is told to end by the next renewal and dead after the
-//!   grace, and the new holder's key is left alone;
+//! - no process of the job is alive when another client can take the expired lock
+//!   (a zombie or exiting process counts as dead);
+//! - a job whose lock was stolen or deleted gets TERM by the next renewal and is dead after the
+//!   grace period, and the new holder's key is left alone;
 //! - processes that have nothing to do with the job get no signal;
-//! - a pause shorter than the lease, and a stopped guard, end nothing;
-//! - wrapper and guard end too, and a wrapper that is left says 79 when the lease ended the job.
+//! - a pause shorter than the lease, or a stopped guard, does not end the job;
+//! - wrapper and guard exit too, and a surviving wrapper exits with 79 if the lease ended the job.
 //!
-//! Documented holes are not drawn: wrapper and guard killed in one instant; the guard killed while the
-//! wrapper had children before and a process of the job has left its group and its environment. Both
-//! *stopped* past the lease's end leaves nobody who could act either: then the job must be dead at once
-//! when they go on.
+//! Two documented limitations are not tested. One is that wrapper and guard are killed at the same time. The
+//! other is that the guard is killed, the wrapper has children from before its exec, and a process of the job
+//! has left its group and cleared its environment. If wrapper and guard are both *stopped* until after the
+//! lease ends, neither can act: the job must then die as soon as they resume.
 //!
 //! # Use
 //!
@@ -26,49 +26,48 @@
 //! | `N` | 20 | how many trials |
 //! | `JOBS` | 4 | how many at once |
 //! | `SEED` | random | printed first; the same seed draws the same trials |
-//! | `TRIAL` | | only this one of them |
+//! | `TRIAL` | | run only the trial with this number |
 //! | `FAULT` | all | only these faults, separated by commas |
-//! | `PLANT` | | what is wrong on purpose: see below |
+//! | `PLANT` | | a deliberate violation: see below |
 //! | `EXCUSE` | `machine` without `N` and `TRIAL` | `machine`: see below |
-//! | `REDLOCK_RUN_BIN` | the one just built | the file under test |
+//! | `REDLOCK_RUN_BIN` | the one just built | the program under test |
 //!
-//! A process that lives too long is a violation whatever the cause. Where the cause shows, it is told
-//! and counted: SIGKILL was pending and the kernel had not run the process to its exit, or the machine
-//! stood still. On a machine that is too busy for leases this short, `EXCUSE=machine` counts these two as
-//! uncertain; a result got that way is not the same as one without, and the first lines say so.
+//! A process that lives too long is a violation, whatever the cause. Two causes are detected and counted:
+//! SIGKILL was pending but the kernel had not yet ended the process, or the machine stalled. On a machine
+//! that is too busy for such short leases, `EXCUSE=machine` counts these two as uncertain. That is a weaker
+//! result, so the first lines of the output show the setting.
 //!
-//! # It can fail
+//! # Making it fail on purpose
 //!
 //! - `PLANT=no-guard` adds `--no-guard` to every run: with `FAULT=wrapper-kill,wrapper-stop` there must be
 //!   violations (with the other faults there must be none).
 //! - `PLANT=stray-signal` sends a bystander a signal, `PLANT=touched-key` changes the new holder's lease:
-//!   every trial must be a violation (the second where there is a new holder).
-//! - A lease that is taken to be longer than it is must give violations, too. In a copy of the sources:
+//!   every trial must be a violation (with `touched-key`, only if there is a new holder).
+//! - A program that overestimates its lease must cause violations, too. In a copy of the sources:
 //!   ```sh
 //!   git clone -q . /tmp/planted && cd /tmp/planted
 //!   sed -i 's/kill_at = valid_until - self.margin();/kill_at = valid_until - self.margin() + self.ttl;/' \
 //!       src/lease/validity.rs
 //!   CARGO_TARGET_DIR=/tmp/planted-target cargo build
 //!   ```
-//!   and here `REDLOCK_RUN_BIN=/tmp/planted-target/debug/redlock-run cargo test --test trials`.
+//!   Then, in this checkout: `REDLOCK_RUN_BIN=/tmp/planted-target/debug/redlock-run cargo test --test trials`.
 
-mod census;
-mod course;
+mod bystanders;
+mod deadline;
 mod fault;
+mod fixture;
 mod grants;
-mod innocents;
-mod limit;
+mod inject;
 mod plan;
+mod progress;
 mod report;
-
 mod roles;
-mod scene;
+mod scanner;
 mod settings;
-mod story;
-mod strike;
-#[allow(dead_code, unused_imports)] // The tests use all of it.
+#[allow(dead_code, unused_imports)] // This program uses only some of the helpers.
 #[path = "../support/mod.rs"]
 mod support;
+mod timeline;
 mod tree;
 mod verdict;
 mod watch;
@@ -79,21 +78,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 
+use fixture::{Context, Fixture, TrialError};
 use moment::Moment;
 use plan::Plan;
 use report::Report;
-use scene::{House, Scene, Trouble};
 use settings::Settings;
 use support::{moment, program};
 use verdict::Verdict;
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    match words[..] {
-        [roles::JOB, _, owner, shape, habits] => roles::be_a_job(owner, shape, habits),
-        [roles::BYSTANDER, owner, notes] => roles::be_a_bystander(owner, notes),
-        _ if !program::is_wanted("trials", &words) => return ExitCode::SUCCESS,
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    match args[..] {
+        [roles::JOB, _, owner, shape, on_term] => roles::run_job(owner, shape, on_term),
+        [roles::BYSTANDER, owner, log] => roles::run_bystander(owner, log),
+        _ if !program::is_wanted("trials", &args) => return ExitCode::SUCCESS,
         _ => {}
     }
     let settings = match Settings::read() {
@@ -103,47 +102,47 @@ fn main() -> ExitCode {
             return ExitCode::from(64);
         }
     };
-    let house = settings.house();
+    let context = settings.context();
     program::end_on_signals();
     println!("{}", settings.heading());
-    let report = run_all(&settings, &house);
+    let report = run_all(&settings, &context);
     report.show();
     if program::is_to_end() {
         println!("interrupted");
         return ExitCode::from(130);
     }
-    let all_is_well = report.violations() == 0 && report.broken == 0;
-    if all_is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let passed = report.violations() == 0 && report.setup_failures == 0;
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Every trial's number, and what came of it.
-type Done = (u64, Result<Verdict, Trouble>);
+/// A trial's number and its result.
+type Done = (u64, Result<Verdict, TrialError>);
 
-/// Runs the trials, some at once, and tells of each that broke something.
-fn run_all(settings: &Settings, house: &House) -> Report {
+/// Runs the trials in parallel, and prints the details of each one that fails.
+fn run_all(settings: &Settings, context: &Context) -> Report {
     let mut report = Report::default();
-    let (tell, told) = mpsc::channel::<Done>();
+    let (sender, results) = mpsc::channel::<Done>();
     let next = AtomicU64::new(settings.first);
     thread::scope(|scope| {
         for _ in 0..settings.jobs {
-            let tell = tell.clone();
+            let sender = sender.clone();
             scope.spawn({
                 let next = &next;
-                move || work(settings, house, next, &tell)
+                move || work(settings, context, next, &sender)
             });
         }
-        drop(tell);
-        for (number, outcome) in told {
+        drop(sender);
+        for (number, outcome) in results {
             match outcome {
                 Ok(verdict) => {
                     report.add(number, &verdict);
-                    tell_of(settings, number, &verdict);
+                    print_details(settings, number, &verdict);
                 }
-                Err(Trouble::Broken(why)) => {
-                    report.broken += 1;
-                    println!("trial {number} broke down: {why}\n  again: {}", settings.replay(number));
+                Err(TrialError::Setup(why)) => {
+                    report.setup_failures += 1;
+                    println!("trial {number} could not run: {why}\n  to repeat: {}", settings.replay(number));
                 }
-                Err(Trouble::Interrupted) => {}
+                Err(TrialError::Interrupted) => {}
             }
             if number % 100 == 0 {
                 eprintln!("trials: {} done, {} violations", report.trials(), report.violations());
@@ -153,50 +152,50 @@ fn run_all(settings: &Settings, house: &House) -> Report {
     report
 }
 
-/// How often a trial is set up that breaks down.
+/// The maximum number of attempts at a trial whose setup fails.
 const TRIES: u32 = 3;
 
-fn work(settings: &Settings, house: &House, next: &AtomicU64, tell: &Sender<Done>) {
+fn work(settings: &Settings, context: &Context, next: &AtomicU64, sender: &Sender<Done>) {
     while !program::is_to_end() {
         let number = next.fetch_add(1, Ordering::Relaxed);
         if number > settings.last {
             return;
         }
         let plan = settings.plan(number);
-        let mut tried = Err(Trouble::Interrupted);
+        let mut result = Err(TrialError::Interrupted);
         for _ in 0..TRIES {
             let began = Moment::now();
-            tried = try_once(&plan, house);
-            let Err(Trouble::Broken(why)) = &tried else { break };
-            let stood_still = house.stalls.total(began, Moment::now()).as_duration();
-            // A machine that stands still lets a lease run out before the trial has begun; and sockets with
-            // a timeout are interrupted now and then.
-            let machine = stood_still > plan.renewal() / 2 || why.contains("Interrupted system call");
-            if !machine {
+            result = try_once(&plan, context);
+            let Err(TrialError::Setup(why)) = &result else { break };
+            let stalled = context.stalls.total(began, Moment::now()).as_duration();
+            // Retry only for two causes: a stall, which can make the lease expire before the trial begins,
+            // and EINTR, which sockets with a timeout sometimes get.
+            let is_transient = stalled > plan.renewal() / 2 || why.contains("Interrupted system call");
+            if !is_transient {
                 break;
             }
-            println!("trial {number} again, the machine stood still for {stood_still:?}: {why}");
+            println!("retrying trial {number}, the machine stalled for {stalled:?}: {why}");
         }
-        if tell.send((number, tried)).is_err() {
+        if sender.send((number, result)).is_err() {
             return;
         }
     }
 }
 
-fn try_once(plan: &Plan, house: &House) -> Result<Verdict, Trouble> {
-    let tried = catch_unwind(AssertUnwindSafe(|| verdict::try_out(&mut Scene::set(plan, house))));
-    tried.unwrap_or_else(|_| Err(Trouble::Broken("panicked; the message is above".into())))
+fn try_once(plan: &Plan, context: &Context) -> Result<Verdict, TrialError> {
+    let result = catch_unwind(AssertUnwindSafe(|| verdict::run_trial(&mut Fixture::start(plan, context))));
+    result.unwrap_or_else(|_| Err(TrialError::Setup("panicked; the message is above".into())))
 }
 
-/// Everything about a trial that broke a rule, or may have.
-fn tell_of(settings: &Settings, number: u64, verdict: &Verdict) {
+/// Prints the findings, plan and timeline of a trial that failed, is uncertain, or was selected with `TRIAL`.
+fn print_details(settings: &Settings, number: u64, verdict: &Verdict) {
     let plan: Plan = settings.plan(number);
     for (kind, lines) in [("VIOLATION", &verdict.violations), ("uncertain", &verdict.uncertain)] {
         for line in lines {
             println!("{kind} in trial {number}: {line}");
         }
     }
-    if !verdict.violations.is_empty() || !verdict.uncertain.is_empty() || settings.tells_all {
-        println!("  again: {}\n  {plan}\n{}", settings.replay(number), verdict.story);
+    if !verdict.violations.is_empty() || !verdict.uncertain.is_empty() || settings.verbose {
+        println!("  to repeat: {}\n  {plan}\n{}", settings.replay(number), verdict.timeline);
     }
 }

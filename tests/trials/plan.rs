@@ -1,28 +1,27 @@
-//! What one trial will do, all of it drawn from the seed before it begins.
+//! The plan of one trial, derived entirely from the seed before the trial begins.
 
 use std::fmt;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use crate::fault::{Act, Anchor, Fault, Who};
+use crate::fault::{Action, Anchor, Fault, Target};
 use crate::support::Mode;
 use crate::support::rng::Rng;
 
-/// A job: its shape, how many processes of it are there for good, whether it ignores TERM, whether it
-/// was started without an environment.
+/// The job of a trial. `shape` names its process tree (see `roles.rs`); `processes` counts its long-lived processes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Job {
     pub(crate) shape: &'static str,
     pub(crate) processes: usize,
-    pub(crate) stubborn: bool,
-    pub(crate) bare: bool,
+    pub(crate) ignores_term: bool,
+    pub(crate) empty_env: bool,
 }
 
 /// A trial.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// From 1.
+    /// Starts at 1.
     pub(crate) number: u64,
     pub(crate) fault: Fault,
     pub(crate) job: Job,
@@ -30,18 +29,18 @@ pub(crate) struct Plan {
     pub(crate) kill_after: Option<Duration>,
     /// The wrapper has a child from before its `exec`.
     pub(crate) had_child: bool,
-    /// Where the proxy begins; without one the wrapper talks to Redis itself.
+    /// The proxy's initial mode. With `None`, the wrapper connects directly to Redis.
     pub(crate) proxy: Option<Mode>,
     pub(crate) anchor: Anchor,
     /// From the anchor to the first step.
     pub(crate) delay: Duration,
-    /// What is done, each after the first step by this much, in order.
-    pub(crate) steps: Vec<(Duration, Act)>,
+    /// The steps in order, each with its offset from the first.
+    pub(crate) steps: Vec<(Duration, Action)>,
 }
 
 impl Plan {
-    /// Trial `number` under `seed`, one of the faults in `deck`: dealt from a shuffled deck that is
-    /// shuffled anew when it is used up, so that all come up equally often.
+    /// Draws trial `number` of `seed`. Faults are dealt from `deck`, which is reshuffled when it is used up,
+    /// so that all occur equally often.
     pub(crate) fn draw(seed: u64, number: u64, deck: &[Fault]) -> Self {
         let (round, card) = ((number - 1) / deck.len() as u64, (number - 1) % deck.len() as u64);
         let mut deck = deck.to_vec();
@@ -76,62 +75,65 @@ impl Plan {
         plan
     }
 
-    /// When the guard alone is killed and the wrapper had children before, what has left both its group
-    /// and its environment cannot be told from an orphan of others: a documented hole.
+    /// A documented limitation: if the guard is killed, a wrapper with earlier children cannot distinguish
+    /// their orphans from a process of the job that has left its group and cleared its environment.
     fn hides_from_the_wrapper(&self) -> bool {
         let job = self.job;
-        self.fault == Fault::GuardKill && job.bare && matches!(job.shape, "daemon" | "dynasty")
+        self.fault == Fault::GuardKill && job.empty_env && matches!(job.shape, "daemon" | "nested-daemons")
     }
 
     fn draw_steps(&mut self, rng: &mut Rng) {
         let ttl = self.ttl;
-        let both = rng.one_of(&[Who::WrapperThenGuard, Who::GuardThenWrapper]);
-        let one = rng.one_of(&[Who::Wrapper, Who::Guard, both]);
-        let again = rng.one_of(&[Who::WrapperThenGuard, Who::GuardThenWrapper]);
+        let both = rng.one_of(&[Target::WrapperThenGuard, Target::GuardThenWrapper]);
+        let one = rng.one_of(&[Target::Wrapper, Target::Guard, both]);
+        let resume_order = rng.one_of(&[Target::WrapperThenGuard, Target::GuardThenWrapper]);
         let mut part = |from: f64, to: f64| rng.length(ttl.mul_f64(from)..ttl.mul_f64(to));
         let (any, longer, longest) = (part(0.1, 1.7), part(1.1, 1.6), part(0.1, 2.0));
-        let (stop, go_on) = (Signal::SIGSTOP, Signal::SIGCONT);
+        let (stop, resume) = (Signal::SIGSTOP, Signal::SIGCONT);
         let at_once = Duration::ZERO;
         self.steps = match self.fault {
-            Fault::WrapperKill => vec![(at_once, Act::Signal(Who::Wrapper, Signal::SIGKILL))],
+            Fault::WrapperKill => vec![(at_once, Action::Signal(Target::Wrapper, Signal::SIGKILL))],
             Fault::WrapperStop => {
-                vec![(at_once, Act::Signal(Who::Wrapper, stop)), (any, Act::Signal(Who::Wrapper, go_on))]
+                vec![
+                    (at_once, Action::Signal(Target::Wrapper, stop)),
+                    (any, Action::Signal(Target::Wrapper, resume)),
+                ]
             }
-            Fault::GuardKill => vec![(at_once, Act::Signal(Who::Guard, Signal::SIGKILL))],
+            Fault::GuardKill => vec![(at_once, Action::Signal(Target::Guard, Signal::SIGKILL))],
             Fault::GuardStop => {
-                [at_once, any / 4, any / 2].map(|at| (at, Act::Signal(Who::Guard, stop))).into()
+                [at_once, any / 4, any / 2].map(|at| (at, Action::Signal(Target::Guard, stop))).into()
             }
             Fault::GuardHeld => self.hold_the_guard(),
             Fault::PauseShort => {
                 let length = rng.length(self.renewal() / 10..self.renewal());
-                vec![(at_once, Act::Signal(both, stop)), (length, Act::Signal(again, go_on))]
+                vec![(at_once, Action::Signal(both, stop)), (length, Action::Signal(resume_order, resume))]
             }
             Fault::PauseLong => {
-                vec![(at_once, Act::Signal(both, stop)), (longer, Act::Signal(again, go_on))]
+                vec![(at_once, Action::Signal(both, stop)), (longer, Action::Signal(resume_order, resume))]
             }
-            Fault::RedisKill => vec![(at_once, Act::RedisKill)],
-            Fault::RedisStop => vec![(at_once, Act::RedisStop), (any, Act::RedisCont)],
+            Fault::RedisKill => vec![(at_once, Action::RedisKill)],
+            Fault::RedisStop => vec![(at_once, Action::RedisStop), (any, Action::RedisCont)],
             Fault::BlackHole => {
-                vec![(at_once, Act::Network(Mode::BlackHole)), (longest, Act::Network(Mode::Pass))]
+                vec![(at_once, Action::Network(Mode::BlackHole)), (longest, Action::Network(Mode::Pass))]
             }
             Fault::Trickle => {
                 let apart = rng.length(Duration::from_millis(5)..Duration::from_millis(300));
-                vec![(at_once, Act::Network(Mode::Trickle(apart))), (longest, Act::Network(Mode::Pass))]
+                vec![(at_once, Action::Network(Mode::Trickle(apart))), (longest, Action::Network(Mode::Pass))]
             }
-            Fault::Stolen => vec![(at_once, Act::Steal)],
-            Fault::Deleted => vec![(at_once, Act::Delete)],
+            Fault::Stolen => vec![(at_once, Action::Steal)],
+            Fault::Deleted => vec![(at_once, Action::Delete)],
             Fault::FrozenStart => {
-                // The reply is on its way for `late`: the wrapper is stopped before it has it, or in
-                // the moments in which it starts the job.
+                // The reply is delayed by `late`, so the stop comes either before the wrapper receives it or
+                // while the wrapper starts the job.
                 let late = rng.length(Duration::from_millis(10)..Duration::from_millis(60));
                 self.proxy = Some(Mode::Delay(late));
                 self.anchor = Anchor::Key;
                 self.delay = rng.length(Duration::ZERO..late + Duration::from_millis(15));
-                let on = if one == both { again } else { one };
+                let to_resume = if one == both { resume_order } else { one };
                 vec![
-                    (at_once, Act::Signal(one, stop)),
-                    (at_once, Act::Network(Mode::Pass)),
-                    (any, Act::Signal(on, go_on)),
+                    (at_once, Action::Signal(one, stop)),
+                    (at_once, Action::Network(Mode::Pass)),
+                    (any, Action::Signal(to_resume, resume)),
                 ]
             }
         };
@@ -140,20 +142,20 @@ impl Plan {
         }
     }
 
-    /// Stopped every 2 ms until well after the lease's end.
-    fn hold_the_guard(&self) -> Vec<(Duration, Act)> {
-        let mut steps = vec![(Duration::ZERO, Act::Network(Mode::BlackHole))];
+    /// Cuts off Redis, and stops the guard every 2 ms until well after the lease ends.
+    fn hold_the_guard(&self) -> Vec<(Duration, Action)> {
+        let mut steps = vec![(Duration::ZERO, Action::Network(Mode::BlackHole))];
         let end = self.ttl.mul_f64(1.2);
         let mut at = Duration::ZERO;
         while at < end {
-            steps.push((at, Act::Signal(Who::Guard, Signal::SIGSTOP)));
+            steps.push((at, Action::Signal(Target::Guard, Signal::SIGSTOP)));
             at += Duration::from_millis(2);
         }
-        steps.push((end, Act::Network(Mode::Pass)));
+        steps.push((end, Action::Network(Mode::Pass)));
         steps
     }
 
-    /// Between TERM and KILL when the lease ends: min(--kill-after, TTL/2), else min(5 s, TTL/4).
+    /// The time between TERM and KILL when the lease ends: min(--kill-after, TTL/2), else min(5 s, TTL/4).
     pub(crate) fn grace(&self) -> Duration {
         match self.kill_after {
             Some(given) => given.min(self.ttl / 2),
@@ -161,29 +163,30 @@ impl Plan {
         }
     }
 
-    /// Between KILL and the lease's end, as documented; not asked of the program under test.
+    /// The time between KILL and the end of the lease. It follows the documentation, independently of the program's code.
     pub(crate) fn margin(&self) -> Duration {
         let drift = self.ttl / 100 + Duration::from_millis(2);
         drift + (self.ttl / 40).clamp(Duration::from_millis(25), Duration::from_millis(500))
     }
 
-    /// Between two extensions, as documented.
+    /// The time between two renewals, as documented.
     pub(crate) fn renewal(&self) -> Duration {
         self.ttl.saturating_sub(self.margin() + self.grace()) / 3
     }
 }
 
 fn draw_job(rng: &mut Rng) -> Job {
-    let shapes = [("alone", 1), ("family", 4), ("daemon", 2), ("dynasty", 4), ("memory", 2), ("restless", 2)];
+    let shapes =
+        [("single", 1), ("tree", 4), ("daemon", 2), ("nested-daemons", 4), ("memory", 2), ("forking", 2)];
     let (shape, processes) = rng.one_of(&shapes);
-    Job { shape, processes, stubborn: rng.chance(70), bare: rng.chance(30) }
+    Job { shape, processes, ignores_term: rng.chance(70), empty_env: rng.chance(30) }
 }
 
 impl Job {
-    /// One TERM to its group and to the guard's children ends all of it: it reaches no session that a
-    /// child's child has made.
+    /// Whether one TERM to the job's group and to the guard's children ends the whole job. That TERM does not
+    /// reach a grandchild that has started its own session.
     pub(crate) fn ends_at_term(self) -> bool {
-        !self.stubborn && self.shape != "dynasty"
+        !self.ignores_term && self.shape != "nested-daemons"
     }
 }
 
@@ -192,8 +195,8 @@ impl fmt::Display for Plan {
         write!(f, "{} {:?} after the {:?}", self.fault.name(), self.delay, self.anchor)?;
         write!(f, "; lease {:?}, kill-after {:?}", self.ttl, self.kill_after)?;
         write!(f, "; job {}", self.job.shape)?;
-        for (word, is_so) in [("ignores TERM", self.job.stubborn), ("env -i", self.job.bare)] {
-            if is_so {
+        for (word, applies) in [("ignores TERM", self.job.ignores_term), ("env -i", self.job.empty_env)] {
+            if applies {
                 write!(f, ", {word}")?;
             }
         }

@@ -1,4 +1,4 @@
-//! What is printed.
+//! The summary of all trials.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use crate::fault::Fault;
 use crate::moment::Span;
 use crate::verdict::{Cause, Margin, Verdict};
 
-/// The sum of all trials so far.
+/// The totals of all trials so far.
 #[derive(Default)]
 pub(crate) struct Report {
     rows: BTreeMap<Fault, Row>,
     worst: Option<(Span, u64)>,
-    /// Of those in which something lived too long: SIGKILL was pending, and the machine stood still.
+    /// Trials in which a process lived too long, by cause: SIGKILL was pending, or the machine stalled.
     kill_pending: u64,
-    stood_still: u64,
+    stalled: u64,
     /// Trials that have no verdict.
-    pub(crate) broken: u64,
+    pub(crate) setup_failures: u64,
 }
 
 #[derive(Default)]
@@ -36,10 +36,10 @@ impl Report {
         row.violations += u64::from(!verdict.violations.is_empty());
         row.uncertain += u64::from(verdict.violations.is_empty() && !verdict.uncertain.is_empty());
         self.kill_pending += u64::from(verdict.cause == Some(Cause::KillPending));
-        self.stood_still += u64::from(verdict.cause == Some(Cause::StoodStill));
+        self.stalled += u64::from(verdict.cause == Some(Cause::Stalled));
         row.without_job += u64::from(!verdict.had_job);
         let Some(margin) = verdict.margin else { return };
-        // Under one fault some trials end by a lease and some by another rule: leases go first.
+        // Trials of one fault can have different kinds of deadline. Prefer margins to the end of a lease.
         let rank = |margin: Margin| (!margin.to_lease_end, margin.at_least);
         if row.worst.is_none_or(|worst| rank(margin) < rank(worst)) {
             row.worst = Some(margin);
@@ -59,7 +59,7 @@ impl Report {
         self.rows.values().map(|row| row.violations).sum()
     }
 
-    /// The table and the sums.
+    /// Prints the table and the totals.
     pub(crate) fn show(&self) {
         println!("fault           trials  no job  violations  uncertain  worst margin");
         for (fault, row) in &self.rows {
@@ -71,14 +71,14 @@ impl Report {
             );
         }
         let uncertain: u64 = self.rows.values().map(|row| row.uncertain).sum();
-        let (trials, violations, broken) = (self.trials(), self.violations(), self.broken);
+        let (trials, violations, setup_failures) = (self.trials(), self.violations(), self.setup_failures);
         println!(
-            "{trials} trials, {violations} violations, {uncertain} uncertain, {broken} without a verdict"
+            "{trials} trials, {violations} violations, {uncertain} uncertain, {setup_failures} without a verdict"
         );
-        if self.kill_pending + self.stood_still > 0 {
+        if self.kill_pending + self.stalled > 0 {
             println!(
-                "of these, {} alive with SIGKILL pending, {} while the machine stood still",
-                self.kill_pending, self.stood_still
+                "of these, {} alive with SIGKILL pending, {} while the machine stalled",
+                self.kill_pending, self.stalled
             );
         }
         if let Some((worst, number)) = self.worst {
@@ -88,6 +88,6 @@ impl Report {
 }
 
 fn show_margin(margin: Margin) -> String {
-    let to = if margin.to_lease_end { "" } else { " (to the rule's limit; there was no lease to outlive)" };
+    let to = if margin.to_lease_end { "" } else { " (to a deadline other than the end of a lease)" };
     format!("{}{to}", margin.at_least)
 }

@@ -1,6 +1,6 @@
-//! The processes of a trial: this program, started again as one of them.
+//! The jobs and bystanders of a trial. Each is this test program, re-executed in that role.
 //!
-//! Every process of a job carries the trial's mark in its argument list, from its `exec` to its end
+//! Every process of a job carries the trial's marker in its argument list, from its `exec` to its end
 //! and through every `fork`: it can be recognised without its environment and without its parents.
 
 use std::io::Write as _;
@@ -18,24 +18,24 @@ use nix::unistd::{ForkResult, fork, setsid};
 use crate::support::Process;
 use crate::support::program::own_file;
 
-/// First words of the two roles.
+/// The first argument selects the role.
 pub(crate) const JOB: &str = "--as-a-job";
 pub(crate) const BYSTANDER: &str = "--as-a-bystander";
 
-/// How often a process looks whether the trial program is still there. Nothing outlives it by more.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often a job's process checks that the trial program is alive. It exits if not.
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long the short-lived children of a restless job live.
+/// The lifetime of the children of a `forking` job.
 const SHORT_LIFE: Duration = Duration::from_millis(25);
 
-/// The trial program, as its children are told of it: `PID:START`.
+/// Identifies the trial program to its children, as `PID:START`.
 pub(crate) fn owner() -> String {
     let me = Process::find(std::process::id().cast_signed()).expect("this process");
     format!("{}:{}", me.pid, start_time(me.pid).expect("this process"))
 }
 
-/// Leaves as soon as the trial program is gone.
-fn stay_while_owned(owner: &str) {
+/// Exits if the trial program is gone.
+fn exit_if_owner_is_gone(owner: &str) {
     let (pid, started) = owner.split_once(':').expect("PID:START");
     if start_time(pid.parse().expect("a pid")).as_deref() != Some(started) {
         exit(0);
@@ -44,53 +44,53 @@ fn stay_while_owned(owner: &str) {
 
 fn start_time(pid: i32) -> Option<String> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Field 22, counted from the state, field 3, behind the name.
+    // Field 22. The first field after the name is field 3.
     text.rsplit_once(')')?.1.split_whitespace().nth(19).map(str::to_owned)
 }
 
-/// Records every signal that can be caught in the file `notes`, a line each, for as long as the trial
-/// program lives. The file is there as soon as nothing can be missed any more.
-pub(crate) fn be_a_bystander(owner: &str, notes: &str) -> ! {
+/// Logs every catchable signal to the file `log`, one per line, until the trial program exits. The file is
+/// created after signals are blocked, so its existence shows that the bystander is ready.
+pub(crate) fn run_bystander(owner: &str, log: &str) -> ! {
     SigSet::all().thread_block().expect("to block signals");
     let signals = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK).expect("a signalfd");
-    let mut notes = fs::File::create(notes).expect("a file for notes");
+    let mut log = fs::File::create(log).expect("a log file");
     loop {
         let mut ready = [PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         let _ = poll(&mut ready, 500_u16);
         while let Ok(Some(got)) = signals.read_signal() {
-            let _ = writeln!(notes, "signal {} from process {}", got.ssi_signo, got.ssi_pid);
+            let _ = writeln!(log, "signal {} from process {}", got.ssi_signo, got.ssi_pid);
         }
-        stay_while_owned(owner);
+        exit_if_owner_is_gone(owner);
     }
 }
 
-/// Lives as a job of the given shape (see `plan.rs`) until killed.
-pub(crate) fn be_a_job(owner: &str, shape: &str, habits: &str) -> ! {
-    if habits == "stubborn" {
+/// Runs as a job of the given shape (see `plan.rs`) until killed.
+pub(crate) fn run_job(owner: &str, shape: &str, on_term: &str) -> ! {
+    if on_term == "ignore-term" {
         // SAFETY: SIG_IGN runs no code of ours.
         unsafe { signal(Signal::SIGTERM, SigHandler::SigIgn) }.expect("to ignore SIGTERM");
     }
     match shape {
-        "alone" => sleep(owner),
-        "family" => family(owner),
+        "single" => sleep(owner),
+        "tree" => tree(owner),
         "daemon" => daemon(owner),
-        "dynasty" => dynasty(owner),
+        "nested-daemons" => nested_daemons(owner),
         "memory" => memory(owner),
-        "restless" => restless(owner),
-        other => panic!("no shape is called {other}"),
+        "forking" => forking(owner),
+        other => panic!("unknown shape {other}"),
     }
 }
 
-/// Sleeping is this job's work.
+/// Sleeps until the trial program exits.
 fn sleep(owner: &str) -> ! {
     loop {
-        thread::sleep(LOOK_EVERY);
-        stay_while_owned(owner);
+        thread::sleep(OWNER_CHECK_INTERVAL);
+        exit_if_owner_is_gone(owner);
     }
 }
 
 /// Children and a grandchild: four processes.
-fn family(owner: &str) -> ! {
+fn tree(owner: &str) -> ! {
     child(|| sleep(owner));
     child(|| {
         child(|| sleep(owner));
@@ -99,15 +99,14 @@ fn family(owner: &str) -> ! {
     sleep(owner)
 }
 
-/// A daemon as daemons make themselves; two processes.
+/// The leader and a double-forked daemon: two processes.
 fn daemon(owner: &str) -> ! {
     detached(|| sleep(owner));
     sleep(owner)
 }
 
-/// A daemon whose child is a daemon, whose child is a daemon; four processes, each of the three in a
-/// session of its own.
-fn dynasty(owner: &str) -> ! {
+/// The leader and three generations of daemons, each in its own session: four processes.
+fn nested_daemons(owner: &str) -> ! {
     detached(|| {
         own_session(|| {
             own_session(|| sleep(owner));
@@ -119,16 +118,16 @@ fn dynasty(owner: &str) -> ! {
 }
 
 /// Forks a child that leads a session of its own.
-fn own_session(life: impl FnOnce()) {
+fn own_session(body: impl FnOnce()) {
     child(|| {
         setsid().expect("a session");
-        life();
+        body();
     });
 }
 
 /// Forks twice, with a new session in between.
-fn detached(life: impl FnOnce()) {
-    own_session(|| child(life));
+fn detached(body: impl FnOnce()) {
+    own_session(|| child(body));
     let _ = wait();
 }
 
@@ -146,13 +145,13 @@ fn touch() -> Vec<u8> {
     hint::black_box(vec![1; 160 << 20])
 }
 
-/// A leader and a child that keep forking children that soon end.
-fn restless(owner: &str) -> ! {
+/// A leader and a child that both keep forking short-lived children.
+fn forking(owner: &str) -> ! {
     child(|| keep_forking(owner));
     keep_forking(owner)
 }
 
-/// The lives of these processes are what is wanted, so they last for a time and wait for nothing.
+/// The sleeps set the children's lifetimes and make them overlap.
 fn keep_forking(owner: &str) -> ! {
     loop {
         child(|| {
@@ -166,16 +165,16 @@ fn keep_forking(owner: &str) -> ! {
         });
         let _ = wait();
         let _ = wait();
-        stay_while_owned(owner);
+        exit_if_owner_is_gone(owner);
     }
 }
 
-/// Forks a child that lives as `life` says.
-fn child(life: impl FnOnce()) {
+/// Forks a child that runs `body` and exits.
+fn child(body: impl FnOnce()) {
     // SAFETY: in these roles the process has one thread.
     match unsafe { fork() }.expect("to fork") {
         ForkResult::Child => {
-            life();
+            body();
             exit(0)
         }
         ForkResult::Parent { .. } => {}
@@ -183,8 +182,8 @@ fn child(life: impl FnOnce()) {
 }
 
 /// The command line of a bystander that is started directly.
-pub(crate) fn bystander(owner: &str, notes: &str) -> Command {
+pub(crate) fn bystander(owner: &str, log: &str) -> Command {
     let mut command = Command::new(own_file());
-    command.args([BYSTANDER, owner, notes]);
+    command.args([BYSTANDER, owner, log]);
     command
 }

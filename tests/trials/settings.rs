@@ -1,38 +1,38 @@
-//! What the environment asks for.
+//! Settings from environment variables.
 
 use std::fmt::Write as _;
 
-use crate::census::Census;
 use crate::fault::{FAULTS, Fault};
+use crate::fixture::{Context, Plant};
 use crate::plan::Plan;
 use crate::roles;
-use crate::scene::{House, Plant};
+use crate::scanner::Scanner;
 use crate::support::program::{number, random_seed, text, under_test};
 use crate::watch::Stalls;
 
-/// Trials inside a plain `cargo test`: less than a minute.
+/// The number of trials in a plain `cargo test`. They take less than a minute.
 const DEFAULT_TRIALS: u64 = 20;
 
-/// Trials at once.
+/// How many trials run in parallel.
 const DEFAULT_JOBS: u64 = 4;
 
-/// Which trials, and against what.
+/// Which trials to run, and on which program.
 pub(crate) struct Settings {
     pub(crate) first: u64,
     pub(crate) last: u64,
     pub(crate) jobs: u64,
-    /// One trial was asked for: its story is told whatever came of it.
-    pub(crate) tells_all: bool,
+    /// Print the timeline even if the trial passes. Set by `TRIAL`.
+    pub(crate) verbose: bool,
     seed: u64,
     deck: Vec<Fault>,
     faults: Option<String>,
     plant: Plant,
-    excuses: bool,
+    excuse_machine: bool,
     program: String,
 }
 
 impl Settings {
-    /// From the environment; the error says what is wrong with it.
+    /// Reads the environment. The error describes an invalid variable.
     pub(crate) fn read() -> Result<Self, String> {
         let seed = number("SEED")?.unwrap_or_else(random_seed);
         let trial = number("TRIAL")?;
@@ -46,13 +46,13 @@ impl Settings {
             Some("no-guard") => Plant::NoGuard,
             Some("stray-signal") => Plant::StraySignal,
             Some("touched-key") => Plant::TouchedKey,
-            Some(_) => return Err("PLANT is one of no-guard, stray-signal, touched-key".into()),
+            Some(_) => return Err("PLANT must be one of no-guard, stray-signal, touched-key".into()),
         };
-        let excuses = match text("EXCUSE").as_deref() {
-            // A suite that runs on every change, on any machine, must be red for nothing else.
+        let excuse_machine = match text("EXCUSE").as_deref() {
+            // A plain `cargo test` runs on any machine, and must not fail just because that is busy.
             None => text("N").is_none() && trial.is_none(),
             Some("machine") => true,
-            Some(_) => return Err("EXCUSE is machine, or not set".into()),
+            Some(_) => return Err("EXCUSE must be machine or unset".into()),
         };
         let faults = text("FAULT");
         let deck = deck(faults.as_deref(), plant)?;
@@ -62,12 +62,12 @@ impl Settings {
             first,
             last,
             jobs,
-            tells_all: trial.is_some(),
+            verbose: trial.is_some(),
             seed,
             deck,
             faults,
             plant,
-            excuses,
+            excuse_machine,
             program,
         })
     }
@@ -78,13 +78,13 @@ impl Settings {
     }
 
     /// What all trials share.
-    pub(crate) fn house(&self) -> House {
-        House {
+    pub(crate) fn context(&self) -> Context {
+        Context {
             program: self.program.clone(),
             plant: self.plant,
-            excuses: self.excuses,
+            excuse_machine: self.excuse_machine,
             owner: roles::owner(),
-            census: Census::start(&self.program),
+            scanner: Scanner::start(&self.program),
             stalls: Stalls::start(),
         }
     }
@@ -92,11 +92,14 @@ impl Settings {
     /// The first lines of the output.
     pub(crate) fn heading(&self) -> String {
         let count = self.last + 1 - self.first;
-        let excuses = if self.excuses { ", EXCUSE=machine" } else { "" };
-        format!("binary {}\nSEED={}: {count} trials, {} at once{excuses}", self.program, self.seed, self.jobs)
+        let excuse_machine = if self.excuse_machine { ", EXCUSE=machine" } else { "" };
+        format!(
+            "binary {}\nSEED={}: {count} trials, {} at once{excuse_machine}",
+            self.program, self.seed, self.jobs
+        )
     }
 
-    /// What to type to have the same trial again.
+    /// The command that repeats trial `number`.
     pub(crate) fn replay(&self, number: u64) -> String {
         let mut line = format!("SEED={} TRIAL={number}", self.seed);
         if let Some(faults) = &self.faults {
@@ -115,7 +118,7 @@ fn deck(faults: Option<&str>, plant: Plant) -> Result<Vec<Fault>, String> {
     let find = |name: &str| FAULTS.iter().find(|(_, known)| *known == name).map(|(fault, _)| *fault);
     let mut deck = Vec::new();
     for name in faults.into_iter().flat_map(|names| names.split(',')) {
-        deck.push(find(name).ok_or_else(|| format!("FAULT={name} is not known; there are {}", names()))?);
+        deck.push(find(name).ok_or_else(|| format!("FAULT={name} is unknown; choose from {}", names()))?);
     }
     if deck.is_empty() {
         deck = FAULTS.map(|(fault, _)| fault).into();

@@ -1,13 +1,13 @@
-//! What is known of the processes of one trial, and since when.
+//! Records when each process of a trial was seen alive and dead.
 
 use std::sync::Mutex;
 
 use crate::moment::Moment;
 
-/// More processes than this are not listed one by one.
-pub(crate) const MANY: usize = 6;
+/// The maximum number of processes that a message lists.
+pub(crate) const MAX_LISTED: usize = 6;
 
-/// All processes that were ever seen to carry one trial's mark.
+/// All processes that were ever seen to carry one trial's marker.
 #[derive(Default)]
 pub(crate) struct Tree {
     known: Mutex<Known>,
@@ -15,101 +15,101 @@ pub(crate) struct Tree {
 
 #[derive(Default)]
 struct Known {
-    job: Vec<Life>,
+    job: Vec<JobProcess>,
     guard: Option<(i32, u64)>,
 }
 
 /// A process of the job.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Life {
+pub(crate) struct JobProcess {
     pub(crate) pid: i32,
-    /// Its start time, by which it is told apart from a later process with its number.
+    /// The start time distinguishes it from a later process with the same pid.
     pub(crate) started: u64,
-    /// Taken before the first look at it.
+    /// The start of its first sample.
     pub(crate) first_seen: Moment,
-    /// Taken before the last look that showed it alive: it was alive then or later.
+    /// The start of the last sample that showed it alive. It was alive then or later.
     pub(crate) alive_at: Option<Moment>,
-    /// The same of the last look that showed it alive and not killed: it may have run code then.
+    /// The start of the last sample that showed it alive without SIGKILL pending. It may have run code then.
     pub(crate) running_at: Option<Moment>,
-    /// Taken after the first look that showed it dead: it was dead by then.
+    /// The end of the first sample that showed it dead. It was dead by then.
     pub(crate) dead_by: Option<Moment>,
 }
 
-/// One look at a process: when it began and ended, and what it showed.
+/// One reading of a process's state, with the times before and after it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Look {
+pub(crate) struct Sample {
     pub(crate) began: Moment,
     pub(crate) ended: Moment,
     pub(crate) dead: bool,
     /// Dead, or killed and not yet dead.
-    pub(crate) doomed: bool,
+    pub(crate) dead_or_killed: bool,
 }
 
 impl Tree {
-    /// Notes a look at a process of the job.
-    pub(crate) fn note(&self, pid: i32, started: u64, look: Look) {
-        let job = &mut self.known.lock().expect("no panic with it").job;
-        let at = job.iter().position(|life| (life.pid, life.started) == (pid, started));
+    /// Records a sample of one of the job's processes.
+    pub(crate) fn record(&self, pid: i32, started: u64, sample: Sample) {
+        let job = &mut self.known.lock().expect("not poisoned").job;
+        let at = job.iter().position(|process| (process.pid, process.started) == (pid, started));
         let at = at.unwrap_or_else(|| {
-            job.push(Life {
+            job.push(JobProcess {
                 pid,
                 started,
-                first_seen: look.began,
+                first_seen: sample.began,
                 alive_at: None,
                 running_at: None,
                 dead_by: None,
             });
             job.len() - 1
         });
-        let life = &mut job[at];
-        if look.dead {
-            // Two threads look: one may be late to tell what it saw.
-            life.dead_by = Some(life.dead_by.map_or(look.ended, |by| by.min(look.ended)));
+        let process = &mut job[at];
+        if sample.dead {
+            // Two threads take samples, so they can arrive out of order.
+            process.dead_by = Some(process.dead_by.map_or(sample.ended, |by| by.min(sample.ended)));
         } else {
-            life.alive_at = life.alive_at.max(Some(look.began));
+            process.alive_at = process.alive_at.max(Some(sample.began));
         }
-        if !look.doomed {
-            life.running_at = life.running_at.max(Some(look.began));
+        if !sample.dead_or_killed {
+            process.running_at = process.running_at.max(Some(sample.began));
         }
     }
 
-    /// Notes who the guard is.
-    pub(crate) fn note_guard(&self, pid: i32, started: u64) {
-        self.known.lock().expect("no panic with it").guard = Some((pid, started));
+    /// Records the guard's pid and start time.
+    pub(crate) fn record_guard(&self, pid: i32, started: u64) {
+        self.known.lock().expect("not poisoned").guard = Some((pid, started));
     }
 
     /// The guard's pid and start time, once it was seen.
     pub(crate) fn guard(&self) -> Option<(i32, u64)> {
-        self.known.lock().expect("no panic with it").guard
+        self.known.lock().expect("not poisoned").guard
     }
 
     /// All processes of the job so far.
-    pub(crate) fn lives(&self) -> Vec<Life> {
-        self.known.lock().expect("no panic with it").job.clone()
+    pub(crate) fn processes(&self) -> Vec<JobProcess> {
+        self.known.lock().expect("not poisoned").job.clone()
     }
 
-    /// Those of which no death is known.
-    pub(crate) fn living(&self) -> Vec<Life> {
-        self.lives().into_iter().filter(|life| life.dead_by.is_none()).collect()
+    /// The processes that have not been seen dead.
+    pub(crate) fn living(&self) -> Vec<JobProcess> {
+        self.processes().into_iter().filter(|process| process.dead_by.is_none()).collect()
     }
 
-    /// The last moment at which a process of the job was surely alive.
+    /// The last moment at which a process of the job was certainly alive.
     pub(crate) fn alive_at(&self) -> Option<Moment> {
-        self.lives().iter().filter_map(|life| life.alive_at).max()
+        self.processes().iter().filter_map(|process| process.alive_at).max()
     }
 
-    /// By when all that was ever seen was surely dead; `None` when something is not.
+    /// The time by which all known processes were certainly dead; `None` if one has not been seen dead.
     pub(crate) fn dead_by(&self) -> Option<Moment> {
-        let lives = self.lives();
-        let dead: Option<Vec<Moment>> = lives.iter().map(|life| life.dead_by).collect();
+        let processes = self.processes();
+        let dead: Option<Vec<Moment>> = processes.iter().map(|process| process.dead_by).collect();
         dead?.into_iter().max()
     }
 }
 
-/// Their numbers, or some of them.
-pub(crate) fn names(lives: &[Life]) -> String {
-    let pids: Vec<String> = lives.iter().map(|life| life.pid.to_string()).collect();
-    let more = pids.len().saturating_sub(MANY);
+/// Lists up to `MAX_LISTED` pids for a message.
+pub(crate) fn list_pids(processes: &[JobProcess]) -> String {
+    let pids: Vec<String> = processes.iter().map(|process| process.pid.to_string()).collect();
+    let more = pids.len().saturating_sub(MAX_LISTED);
     let shown = pids[..pids.len() - more].join(", ");
     if more == 0 { format!("process {shown}") } else { format!("process {shown} and {more} more") }
 }

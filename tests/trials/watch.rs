@@ -1,4 +1,4 @@
-//! Threads that only look: at the processes of one job, and at the machine itself.
+//! Observer threads: one samples the processes of a job, others detect machine stalls.
 
 use std::num::NonZero;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,88 +6,87 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::census::Stat;
 use crate::moment::{Moment, Span};
+use crate::scanner::Stat;
 use crate::support::stalls::stay_on;
 use crate::tree::Tree;
 
-/// Between two looks at the processes of a job while the lease's end is near, and while it is not.
-const CLOSELY: Duration = Duration::from_millis(1);
-const IDLY: Duration = Duration::from_millis(8);
+/// The sampling interval near the end of the lease, and otherwise.
+const FAST_POLL: Duration = Duration::from_millis(1);
+const SLOW_POLL: Duration = Duration::from_millis(8);
 
-/// Looks at every known process of a job that is not dead. New ones come from the census.
+/// Samples the known live processes of a job. The scanner finds new ones.
 pub(crate) struct Watch {
-    switches: Arc<Switches>,
+    flags: Arc<Flags>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Default)]
-struct Switches {
+struct Flags {
     closely: AtomicBool,
     over: AtomicBool,
 }
 
 impl Watch {
-    /// Starts to look.
+    /// Starts the sampling thread.
     pub(crate) fn start(tree: &Arc<Tree>) -> Self {
-        let switches = Arc::new(Switches::default());
-        let (tree, shared) = (Arc::clone(tree), Arc::clone(&switches));
+        let flags = Arc::new(Flags::default());
+        let (tree, shared) = (Arc::clone(tree), Arc::clone(&flags));
         let thread = thread::spawn(move || {
             while !shared.over.load(Ordering::Relaxed) {
-                for life in tree.living() {
-                    tree.note(life.pid, life.started, Stat::look(life.pid, life.started));
+                for process in tree.living() {
+                    tree.record(process.pid, process.started, Stat::sample(process.pid, process.started));
                 }
-                // Another's child, and not to be touched: its end is only to be seen by looking.
-                thread::sleep(if shared.closely.load(Ordering::Relaxed) { CLOSELY } else { IDLY });
+                // Poll: these processes are not our children, and must not be disturbed.
+                thread::sleep(if shared.closely.load(Ordering::Relaxed) { FAST_POLL } else { SLOW_POLL });
             }
         });
-        Self { switches, thread: Some(thread) }
+        Self { flags, thread: Some(thread) }
     }
 
-    /// Whether it matters to the millisecond. (Always would take a core from what is watched.)
+    /// Switches sampling every millisecond on or off. Leaving it on would take a core away from the run.
     pub(crate) fn closely(&self, closely: bool) {
-        self.switches.closely.store(closely, Ordering::Relaxed);
+        self.flags.closely.store(closely, Ordering::Relaxed);
     }
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.switches.over.store(true, Ordering::Relaxed);
+        self.flags.over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
     }
 }
 
-/// How long a thread that only watches for stand-stills sleeps, and the delay that it takes for one: a
-/// few milliseconds are everyday life on a busy machine.
-const NAP: Duration = Duration::from_millis(2);
+/// How long the stall detector sleeps, and how late it must wake to count a stall. A few milliseconds are
+/// normal on a busy machine.
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 const STALL: Duration = Duration::from_millis(10);
 
-/// Notes when the machine stood still: when a thread that only sleeps was not woken in time. A guard
-/// cannot be quicker than the machine that it runs on; how much of a delay was the machine's own is
-/// part of every verdict.
+/// Detects machine stalls: periods in which even a thread that only sleeps is not woken on time. The guard
+/// cannot run during a stall either, so verdicts take stalls into account.
 #[derive(Default)]
 pub(crate) struct Stalls {
-    /// From when until when a thread should have run and did not.
+    /// The start and end of each stall.
     seen: Mutex<Vec<(Moment, Moment)>>,
 }
 
 impl Stalls {
-    /// Starts to look, with a thread on each processor: each has a queue of its own.
+    /// Starts one thread per processor, because each processor has its own run queue.
     pub(crate) fn start() -> Arc<Self> {
         let stalls = Arc::new(Self::default());
         for processor in 0..thread::available_parallelism().map_or(1, NonZero::get) {
-            let noted = Arc::clone(&stalls);
+            let shared = Arc::clone(&stalls);
             thread::spawn(move || {
                 stay_on(processor);
                 loop {
-                    let due = Moment::now() + NAP;
-                    // How long this really takes is what is measured.
-                    thread::sleep(NAP);
+                    let due = Moment::now() + PROBE_INTERVAL;
+                    // A stall shows as oversleeping.
+                    thread::sleep(PROBE_INTERVAL);
                     let now = Moment::now();
                     if now > due + STALL {
-                        noted.seen.lock().expect("no panic with it").push((due, now));
+                        shared.seen.lock().expect("not poisoned").push((due, now));
                     }
                 }
             });
@@ -95,9 +94,9 @@ impl Stalls {
         stalls
     }
 
-    /// Those between `from` and `to`, in order, cut to that time, overlapping ones as one.
+    /// The stalls between `from` and `to`: sorted, clipped to that period, and merged where they overlap.
     pub(crate) fn between(&self, from: Moment, to: Moment) -> Vec<(Moment, Span)> {
-        let mut seen = self.seen.lock().expect("no panic with it").clone();
+        let mut seen = self.seen.lock().expect("not poisoned").clone();
         seen.sort();
         let mut found: Vec<(Moment, Moment)> = Vec::new();
         for (began, ended) in seen {
@@ -111,7 +110,7 @@ impl Stalls {
         found.into_iter().map(|(began, ended)| (began, ended.since(began))).collect()
     }
 
-    /// How long the machine stood still in this time.
+    /// The total stall time between `from` and `to`.
     pub(crate) fn total(&self, from: Moment, to: Moment) -> Span {
         Span(self.between(from, to).into_iter().map(|(_, length)| length.0).sum())
     }

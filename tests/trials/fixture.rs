@@ -1,5 +1,5 @@
-//! Everything that one trial needs: a Redis of its own, bystanders, a run, and eyes on all of it.
-//! Dropped, passing, failing or interrupted, nothing of it is left.
+//! The fixture of one trial: a private Redis, bystanders, a run, and a thread that watches the job. Dropping
+//! it cleans up everything, whether the trial passed, failed or was interrupted.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
@@ -11,24 +11,24 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::census::{Census, Stat};
-use crate::fault::Who;
+use crate::bystanders::Bystanders;
+use crate::fault::Target;
 use crate::grants::{self, Change};
-use crate::innocents::Innocents;
 use crate::moment::Moment;
 use crate::plan::Plan;
 use crate::roles;
+use crate::scanner::{Scanner, Stat};
 use crate::support::jobs::KEY;
 use crate::support::program::{is_to_end, own_file};
 use crate::support::{Proxy, Server};
 use crate::tree::Tree;
 use crate::watch::{Stalls, Watch};
 
-/// Starts a child and then becomes the wrapper, so that the wrapper has a child that it knows nothing of.
+/// Starts a child and then execs the wrapper, which thereby has a child that it did not start.
 const WITH_A_CHILD: &str = r#"self=$1 role=$2 owner=$3 notes=$4; shift 4
 "$self" "$role" "$owner" "$notes" & exec "$@""#;
 
-/// A fault of the product, played by the trials themselves: they must find it.
+/// A deliberate violation, to show that the trials detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plant {
     Nothing,
@@ -41,88 +41,87 @@ pub(crate) enum Plant {
 }
 
 /// What all trials share.
-pub(crate) struct House {
-    /// The file under test.
+pub(crate) struct Context {
+    /// The program under test.
     pub(crate) program: String,
-    /// What is wrong on purpose.
     pub(crate) plant: Plant,
-    /// What the machine was late with is uncertain, not a violation.
-    pub(crate) excuses: bool,
-    /// This process, for those that must not outlive it.
+    /// Count delays that the machine caused as uncertain, not as violations.
+    pub(crate) excuse_machine: bool,
+    /// Identifies this process to helper processes, which must not outlive it.
     pub(crate) owner: String,
-    pub(crate) census: Arc<Census>,
+    pub(crate) scanner: Arc<Scanner>,
     pub(crate) stalls: Arc<Stalls>,
 }
 
 /// Why a trial has no verdict.
 #[derive(Debug)]
-pub(crate) enum Trouble {
-    /// By request.
+pub(crate) enum TrialError {
+    /// A signal requested a shutdown.
     Interrupted,
-    /// Something that the trial stands on did not work.
-    Broken(String),
+    /// The test setup failed.
+    Setup(String),
 }
 
-/// Fails as soon as somebody wants all of this to end.
-pub(crate) fn go_on() -> Result<(), Trouble> {
-    if is_to_end() { Err(Trouble::Interrupted) } else { Ok(()) }
+/// Fails if a signal has requested a shutdown.
+pub(crate) fn check_interrupted() -> Result<(), TrialError> {
+    if is_to_end() { Err(TrialError::Interrupted) } else { Ok(()) }
 }
 
-/// The scene of one trial. Fields are dropped in this order.
-pub(crate) struct Scene<'a> {
+/// The fixture of one trial. Fields are dropped in this order.
+pub(crate) struct Fixture<'a> {
     pub(crate) plan: &'a Plan,
-    pub(crate) house: &'a House,
+    pub(crate) context: &'a Context,
     pub(crate) tree: Arc<Tree>,
     pub(crate) watch: Watch,
-    pub(crate) innocents: Innocents,
+    pub(crate) bystanders: Bystanders,
     pub(crate) proxy: Option<Proxy>,
     pub(crate) server: Server,
-    mark: String,
+    marker: String,
     wrapper: Child,
     started: u64,
-    /// What happened when, for whoever reads of a violation.
-    pub(crate) story: Vec<(Moment, String)>,
+    /// Timestamped events, for the timeline.
+    pub(crate) events: Vec<(Moment, String)>,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Fixture<'a> {
     /// Sets everything up and starts the wrapper.
-    pub(crate) fn set(plan: &'a Plan, house: &'a House) -> Self {
+    pub(crate) fn start(plan: &'a Plan, context: &'a Context) -> Self {
         let server = Server::start_with(&grants::SERVER_ARGS);
         let proxy = plan.proxy.map(|mode| {
             let proxy = Proxy::on_socket(&server);
             proxy.set(mode);
             proxy
         });
-        let mut innocents = Innocents::start(server.dir(), &house.owner);
-        let mark = format!("trial-{}-{}", house.owner, plan.number);
-        let tree = house.census.enter(&mark);
+        let mut bystanders = Bystanders::start(server.dir(), &context.owner);
+        let marker = format!("trial-{}-{}", context.owner, plan.number);
+        let tree = context.scanner.register(&marker);
         let watch = Watch::start(&tree);
         let url = proxy.as_ref().map_or_else(|| server.url(), |proxy| proxy.url().to_owned());
-        let notes = plan.had_child.then(|| innocents.notes_of_child().to_string_lossy().into_owned());
-        let mut command = wrapper_command(plan, house, notes.as_deref(), &mark);
+        let log = plan.had_child.then(|| bystanders.child_log().to_string_lossy().into_owned());
+        let mut command = wrapper_command(plan, context, log.as_deref(), &marker);
         let stderr = File::create(server.dir().join("stderr")).expect("a file for stderr");
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.env("REDLOCK_RUN_URL", url).env("REDLOCK_RUN_CONFIG", "/dev/null");
-        command.process_group(innocents.caller_group());
+        command.process_group(bystanders.caller_group());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
         let launched = Moment::now();
         let wrapper = command.spawn().expect("the program under test to start");
         let started = Stat::read(wrapper.id().cast_signed()).map_or(0, |stat| stat.started);
         if plan.had_child {
-            innocents.wait_for_child();
+            bystanders.wait_for_child();
         }
-        let story = vec![(launched, format!("wrapper {} starts", wrapper.id()))];
-        Self { plan, house, tree, watch, innocents, proxy, server, mark, wrapper, started, story }
+        let events = vec![(launched, format!("wrapper {} starts", wrapper.id()))];
+        Self { plan, context, tree, watch, bystanders, proxy, server, marker, wrapper, started, events }
     }
 
     /// When the wrapper was started.
     pub(crate) fn launched(&self) -> Moment {
-        self.story[0].0
+        self.events[0].0
     }
 
-    /// Notes what happened now.
-    pub(crate) fn tell(&mut self, what: impl Into<String>) {
-        self.story.push((Moment::now(), what.into()));
+    /// Adds an event to the timeline.
+    pub(crate) fn log_event(&mut self, what: impl Into<String>) {
+        self.events.push((Moment::now(), what.into()));
     }
 
     /// Waits until `condition` holds.
@@ -131,35 +130,35 @@ impl<'a> Scene<'a> {
         what: &str,
         limit: Duration,
         mut condition: impl FnMut(&mut Self) -> bool,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TrialError> {
         let end = Moment::now() + limit;
         while !condition(self) {
-            go_on()?;
+            check_interrupted()?;
             if end.left().is_zero() {
-                return Err(Trouble::Broken(format!("waited {limit:?} in vain: {what}")));
+                return Err(TrialError::Setup(format!("timed out after {limit:?} waiting for: {what}")));
             }
-            // Any condition at all: there is no event that would tell of each.
+            // Poll, because an arbitrary condition has no event to wait for.
             thread::sleep(Duration::from_millis(1));
         }
         Ok(())
     }
 
     /// Sends a signal to the wrapper, the guard, or one right after the other.
-    pub(crate) fn signal(&self, who: Who, signal: Signal) {
+    pub(crate) fn signal(&self, who: Target, signal: Signal) {
         let wrapper = Some((self.wrapper.id().cast_signed(), self.started));
         let guard = self.tree.guard();
         let targets = match who {
-            Who::Wrapper => [wrapper, None],
-            Who::Guard => [guard, None],
-            Who::WrapperThenGuard => [wrapper, guard],
-            Who::GuardThenWrapper => [guard, wrapper],
+            Target::Wrapper => [wrapper, None],
+            Target::Guard => [guard, None],
+            Target::WrapperThenGuard => [wrapper, guard],
+            Target::GuardThenWrapper => [guard, wrapper],
         };
         for (pid, started) in targets.into_iter().flatten() {
             send(pid, started, signal);
         }
     }
 
-    /// Wrapper and guard are both stopped: nobody is left who could act.
+    /// Whether wrapper and guard are both stopped, so that neither can end the job.
     pub(crate) fn both_are_stopped(&self) -> bool {
         let stopped = |(pid, started): (i32, u64)| {
             Stat::read(pid).is_some_and(|stat| stat.started == started && stat.state == 'T')
@@ -172,62 +171,62 @@ impl<'a> Scene<'a> {
         self.wrapper.try_wait().expect("our child")
     }
 
-    /// The guard was there and is gone, or never was.
+    /// Whether the guard is dead or was never seen.
     pub(crate) fn guard_is_gone(&self) -> bool {
-        self.tree.guard().is_none_or(|(pid, started)| Stat::look(pid, started).dead)
+        self.tree.guard().is_none_or(|(pid, started)| Stat::sample(pid, started).dead)
     }
 
-    /// What Redis has made of the key so far.
+    /// The changes of the key so far.
     pub(crate) fn changes(&self) -> Vec<Change> {
         grants::changes(self.server.dir(), KEY)
     }
 
-    /// What the wrapper said.
+    /// The wrapper's stderr so far.
     pub(crate) fn stderr(&self) -> String {
         fs::read_to_string(self.server.dir().join("stderr")).unwrap_or_default()
     }
 }
 
-impl Drop for Scene<'_> {
+impl Drop for Fixture<'_> {
     fn drop(&mut self) {
-        // Frozen ones die too; the wrapper first, so that it starts nothing more.
-        self.signal(Who::WrapperThenGuard, Signal::SIGKILL);
+        // KILL also ends stopped processes. Kill the wrapper first, so that it starts nothing more.
+        self.signal(Target::WrapperThenGuard, Signal::SIGKILL);
         let _ = self.wrapper.wait();
         for _ in 0..3 {
-            self.house.census.wait_for_reading_after(Moment::now());
-            for life in self.tree.living() {
-                send(life.pid, life.started, Signal::SIGKILL);
+            self.context.scanner.wait_for_scan_after(Moment::now());
+            for process in self.tree.living() {
+                send(process.pid, process.started, Signal::SIGKILL);
             }
         }
-        self.house.census.leave(&self.mark);
+        self.context.scanner.unregister(&self.marker);
     }
 }
 
-/// `redlock-run … -- JOB`, in a shell that has a child first when there are `notes` for it to take.
-fn wrapper_command(plan: &Plan, house: &House, notes: Option<&str>, mark: &str) -> Command {
+/// Builds `redlock-run … -- JOB`. With a `log`, a shell first starts a bystander that writes to it.
+fn wrapper_command(plan: &Plan, context: &Context, log: Option<&str>, marker: &str) -> Command {
     let program = own_file();
-    let mut words = vec![house.program.clone()];
+    let mut words = vec![context.program.clone()];
     words.extend(["--key", KEY, "--ttl"].map(str::to_owned));
     words.push(format!("{}ms", plan.ttl.as_millis()));
     if let Some(length) = plan.kill_after {
         words.extend(["--kill-after".to_owned(), format!("{}ms", length.as_millis())]);
     }
-    if house.plant == Plant::NoGuard {
+    if context.plant == Plant::NoGuard {
         words.push("--no-guard".to_owned());
     }
     words.push("--".to_owned());
-    if plan.job.bare {
+    if plan.job.empty_env {
         words.extend(["env", "-i"].map(str::to_owned));
     }
-    let habits = if plan.job.stubborn { "stubborn" } else { "obedient" };
-    words.extend([&program, roles::JOB, mark, &house.owner, plan.job.shape, habits].map(str::to_owned));
-    if let Some(notes) = notes {
+    let on_term = if plan.job.ignores_term { "ignore-term" } else { "default-term" };
+    words.extend([&program, roles::JOB, marker, &context.owner, plan.job.shape, on_term].map(str::to_owned));
+    if let Some(log) = log {
         let mut command = Command::new("sh");
-        command.args(["-c", WITH_A_CHILD, "sh", &program, roles::BYSTANDER, &house.owner, notes]);
+        command.args(["-c", WITH_A_CHILD, "sh", &program, roles::BYSTANDER, &context.owner, log]);
         command.args(words);
         return command;
     }
-    let mut command = Command::new(&house.program);
+    let mut command = Command::new(&context.program);
     command.args(&words[1..]);
     command
 }

@@ -1,4 +1,4 @@
-//! The verdict on a round. It hears the jobs and looks into Redis; what `redlock-run` says is no evidence.
+//! The verdict on a round. It relies on the jobs' heartbeats and on Redis, not on the output of `redlock-run`.
 
 use std::thread;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use crate::support::jobs::KEY;
 use crate::support::stalls;
 
 /// From the KILL to the end of the longest lease: a drift of 1 % and 2 ms, and a margin of a fortieth.
-const KILLED_BEFORE: Duration = Duration::from_millis(LONGEST_TTL / 100 + 2 + LONGEST_TTL / 40);
+const KILL_MARGIN: Duration = Duration::from_millis(LONGEST_TTL / 100 + 2 + LONGEST_TTL / 40);
 
-/// When all nodes are well, what is still on its way arrives within this.
+/// Once all nodes are healthy, requests in transit arrive within this time.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 
-/// What came of a round.
+/// The result of a round.
 #[derive(Default)]
 pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
-    /// What else is worth knowing, and how often it was seen.
+    /// Counters for the summary.
     pub(crate) counts: Vec<(String, usize)>,
 }
 
@@ -36,12 +36,12 @@ pub(crate) struct Violation {
     pub(crate) until: Moment,
 }
 
-/// What is read of the value at the key.
+/// The fields of a lock's value that the verdict needs.
 #[derive(Deserialize)]
-struct Left {
+struct LockValue {
     /// The number of its run.
     note: String,
-    /// When it was asked for. A run may have asked several times.
+    /// When the lock was requested. A run may make several attempts.
     since: String,
 }
 
@@ -50,7 +50,7 @@ impl Verdict {
     pub(crate) fn on(round: &Round) -> Self {
         let mut verdict = Self::default();
         verdict.count("jobs", round.jobs.len());
-        verdict.count("faults", round.nodes.iter().map(|node| node.past.len()).sum());
+        verdict.count("faults", round.nodes.iter().map(|node| node.past_outages.len()).sum());
         verdict.one_job_at_a_time(&round.jobs);
         verdict.fencing_tokens_grow(&round.jobs);
         verdict.runs_end(&round.runs);
@@ -64,7 +64,7 @@ impl Verdict {
         self.counts.push((what.into(), times));
     }
 
-    fn accuse(&mut self, from: Moment, until: Moment, what: String) {
+    fn add_violation(&mut self, from: Moment, until: Moment, what: String) {
         self.violations.push(Violation { what, from, until });
     }
 
@@ -73,14 +73,15 @@ impl Verdict {
         for job in &jobs[1..] {
             if before.last > job.first {
                 let overlap = before.last.since(job.first);
-                let from = (job.first - KILLED_BEFORE).by_the_wall();
-                let stood_still = stalls::between(from, before.last.by_the_wall());
-                // Of what lies between the KILL and the lease's end, a part is for ordinary delays.
-                if overlap.as_duration() + KILLED_BEFORE / 3 <= stood_still {
-                    self.count("overlaps while the machine stood still", 1);
+                let from = (job.first - KILL_MARGIN).by_the_wall();
+                let stalled = stalls::between(from, before.last.by_the_wall());
+                // The margin between KILL and the end of the lease must absorb ordinary delays, so a stall is
+                // an excuse only if it exceeds the overlap by a third of that margin.
+                if overlap.as_duration() + KILL_MARGIN / 3 <= stalled {
+                    self.count("overlaps while the machine stalled", 1);
                 } else {
                     let what = format!("jobs {} and {} overlapped by {overlap}", before.run, job.run);
-                    self.accuse(before.first, before.last, what);
+                    self.add_violation(before.first, before.last, what);
                 }
             }
             before = if before.last > job.last { before } else { job };
@@ -92,7 +93,7 @@ impl Verdict {
             let [before, job] = [pair[0], pair[1]];
             if before.fencing >= job.fencing {
                 let what = format!("job {} has no greater fencing token than job {}", job.run, before.run);
-                self.accuse(before.first, job.last, what);
+                self.add_violation(before.first, job.last, what);
             }
         }
     }
@@ -101,31 +102,35 @@ impl Verdict {
         for run in runs {
             match run.status {
                 Some(status) => self.count(format!("runs with {status}"), 1),
-                None => self.accuse(run.from, run.until, format!("run {} did not end", run.number)),
+                None => self.add_violation(run.from, run.until, format!("run {} did not end", run.number)),
             }
         }
     }
 
-    /// All runs are over. A lock may be left until its TTL ends where its run was killed, or could not reach
-    /// the node when it gave the lock back.
+    /// Checks that `node` has no lock after all runs have ended. A lock may remain until it expires only if
+    /// its run was killed or could not reach the node to release it.
     fn no_lock_is_left(&mut self, round: &Round, number: usize, node: &Node) {
         let end = Moment::now() + SETTLED_WITHIN;
         while node.server.redis.exists(KEY) && !end.left().is_zero() {
-            // What is still on its way tells nobody when it arrives.
+            // Poll, because a release may still be in transit.
             thread::sleep(Duration::from_millis(10));
         }
         let Some(value) = node.server.redis.get(KEY) else { return };
-        let left: Left = serde_json::from_str(&value).expect("a lock of ours");
-        let run = &round.runs[left.note.parse::<usize>().expect("the number of a run")];
-        let asked = DateTime::parse_from_rfc3339(&left.since).expect("a time").timestamp_millis();
-        let asked = WallClock::read().moment(asked);
+        let lock: LockValue = serde_json::from_str(&value).expect("a lock written by redlock-run");
+        let run = &round.runs[lock.note.parse::<usize>().expect("the number of a run")];
+        let requested_at = DateTime::parse_from_rfc3339(&lock.since).expect("a time").timestamp_millis();
+        let requested_at = WallClock::read().moment(requested_at);
         if run.signal == Some(Signal::SIGKILL) {
             self.count("locks left by runs that were killed", 1);
-        } else if node.past.iter().any(|trouble| trouble.from < run.until && trouble.until > asked) {
-            self.count("locks left on nodes that were out of reach", 1);
+        } else if node
+            .past_outages
+            .iter()
+            .any(|outage| outage.from < run.until && outage.until > requested_at)
+        {
+            self.count("locks left on unreachable nodes", 1);
         } else {
             let what = format!("run {} has left its lock on node {number}: {value}", run.number);
-            self.accuse(asked, Moment::now(), what);
+            self.add_violation(requested_at, Moment::now(), what);
         }
     }
 }
