@@ -1,4 +1,4 @@
-//! The checked-in manual page is what the program prints now.
+//! The checked-in manual page matches the program's output.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use crate::support::Run;
 
 /// Asserts that `redlock-run ARGS` prints the checked-in file.
 #[track_caller]
-fn is_fresh(args: &[&str], file: &str) {
+fn assert_up_to_date(args: &[&str], file: &str) {
     let outcome = Run::without_url(args).finish();
     let printed = outcome.stdout_text();
     outcome.stdout(&printed).expect_status(0);
@@ -18,5 +18,5 @@ fn is_fresh(args: &[&str], file: &str) {
 
 #[test]
 fn the_man_page_is_fresh() {
-    is_fresh(&["man"], "man/redlock-run.1");
+    assert_up_to_date(&["man"], "man/redlock-run.1");
 }

@@ -1,4 +1,4 @@
-//! The harness itself: a test that cannot fail proves nothing.
+//! Tests of the test harness: its assertions can fail, and its servers, proxies and terminals work.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -12,16 +12,16 @@ use crate::support::proc::{open_files, status_field};
 use crate::support::wait::SOON;
 use crate::support::{Client, Mode, Outcome, Process, Proxy, Run, Server, wait_until};
 
-/// Runs `judge` on a run of `sh -c script` and returns the message it failed with.
-fn failure_of(script: &str, judge: fn(Outcome)) -> String {
+/// Applies `assertion` to a run of `sh -c script`, and returns its panic message.
+fn failure_of(script: &str, assertion: fn(Outcome)) -> String {
     let outcome = Run::of("sh", ["-c", script]).finish();
-    let failed = catch_unwind(AssertUnwindSafe(|| judge(outcome)));
-    let message = failed.expect_err("the harness let it pass");
-    message.downcast_ref::<String>().expect("a text").clone()
+    let failed = catch_unwind(AssertUnwindSafe(|| assertion(outcome)));
+    let message = failed.expect_err("the assertion should fail");
+    message.downcast_ref::<String>().expect("a panic message").clone()
 }
 
 #[test]
-fn a_wrong_status_or_stream_fails_and_shows_all() {
+fn a_wrong_status_or_output_fails_and_shows_the_whole_outcome() {
     let message = failure_of("echo out; echo err >&2; exit 3", |outcome| {
         outcome.any_output().expect_status(0);
     });
@@ -37,7 +37,7 @@ fn a_wrong_status_or_stream_fails_and_shows_all() {
 }
 
 #[test]
-fn a_condition_that_never_comes_fails() {
+fn wait_until_panics_on_timeout() {
     let failed = catch_unwind(|| {
         wait_until("the impossible", Duration::from_millis(5), || false);
     });
@@ -45,18 +45,18 @@ fn a_condition_that_never_comes_fails() {
 }
 
 #[test]
-fn a_dropped_run_takes_its_whole_job_with_it() {
+fn dropping_a_run_kills_all_its_processes() {
     let script = "(setsid sleep 60 &) ; sleep 60 & echo ready; wait";
     let mut run = Run::of("sh", ["-c", script]).spawn();
     run.wait_for_stdout("ready\n");
-    wait_until("the shell and both sleeps are there", SOON, || run.processes().len() >= 3);
+    wait_until("the shell and both sleeps run", SOON, || run.processes().len() >= 3);
     let all = run.processes();
     drop(run);
     wait_until("all are dead", SOON, || all.iter().all(crate::support::Process::is_dead));
 }
 
 #[test]
-fn a_server_is_paused_resumed_killed_and_started_again_with_its_data() {
+fn a_server_can_be_paused_resumed_killed_and_restarted_with_its_data() {
     let mut server = Server::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
     server.redis.tell(&["SET", "a", "1"]);
     server.pause();
@@ -69,7 +69,7 @@ fn a_server_is_paused_resumed_killed_and_started_again_with_its_data() {
 }
 
 #[test]
-fn the_proxy_passes_spoils_and_counts() {
+fn the_proxy_forwards_injects_faults_and_counts_connections() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let client = Client::new(proxy.url().into(), None);
@@ -78,25 +78,25 @@ fn the_proxy_passes_spoils_and_counts() {
     proxy.set(Mode::SwallowReplies);
     let mut stream = UnixStream::connect(proxy.url().trim_start_matches("unix://")).expect("proxy");
     stream.write_all(b"INCR a\r\n").expect("a request");
-    wait_until("the request is carried out", SOON, || server.redis.get("a").as_deref() == Some("2"));
+    wait_until("Redis has executed the request", SOON, || server.redis.get("a").as_deref() == Some("2"));
     proxy.set(Mode::Reset);
     let ended = stream.read(&mut [0; 8]);
-    assert!(!matches!(ended, Ok(1..)), "a swallowed reply came: {ended:?}");
+    assert!(!matches!(ended, Ok(1..)), "a dropped reply arrived: {ended:?}");
     assert!(client.try_query::<String>(&["PING"]).is_err());
     proxy.set(Mode::Trickle(Duration::from_millis(1)));
     assert_eq!(client.get("a").as_deref(), Some("2"));
 }
 
 #[test]
-fn the_proxy_holds_replies_back_and_brings_them_later() {
+fn the_proxy_holds_replies_back_and_delivers_them_later() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     proxy.set(Mode::HoldReplies);
     let mut stream = UnixStream::connect(proxy.url().trim_start_matches("unix://")).expect("proxy");
     stream.write_all(b"INCR a\r\n").expect("a request");
-    wait_until("the request is carried out", SOON, || server.redis.get("a").as_deref() == Some("1"));
+    wait_until("Redis has executed the request", SOON, || server.redis.get("a").as_deref() == Some("1"));
     stream.set_nonblocking(true).expect("a socket");
-    assert!(stream.read(&mut [0; 8]).is_err(), "a reply that was held back came");
+    assert!(stream.read(&mut [0; 8]).is_err(), "the reply was not held back");
     stream.set_nonblocking(false).expect("a socket");
     proxy.set(Mode::Pass);
     let mut reply = [0; 4];
@@ -122,23 +122,23 @@ fn the_proxy_lets_a_later_connection_overtake() {
 }
 
 #[test]
-fn the_proxy_refuses_a_command_in_its_place_among_others() {
+fn the_proxy_refuses_one_pipelined_command_and_keeps_the_reply_order() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     proxy.refuse("SELECT", "one database only");
     let mut stream = UnixStream::connect(proxy.url().trim_start_matches("unix://")).expect("proxy");
-    // The second begins in one packet and ends in another.
+    // The second command is split over two writes.
     for part in ["*1\r\n$4\r\nPING\r\n*2\r\n$6\r\nsel", "ect\r\n$1\r\n1\r\n*1\r\n$4\r\nPING\r\n"] {
         stream.write_all(part.as_bytes()).expect("a request");
     }
-    let wanted = b"+PONG\r\n-one database only\r\n+PONG\r\n";
-    let mut replies = vec![0; wanted.len()];
+    let expected = b"+PONG\r\n-one database only\r\n+PONG\r\n";
+    let mut replies = vec![0; expected.len()];
     stream.read_exact(&mut replies).expect("three replies");
-    assert_eq!(replies, wanted);
+    assert_eq!(replies, expected);
 }
 
 #[test]
-fn a_shell_in_the_terminal_answers_and_takes_control_characters() {
+fn a_shell_on_a_terminal_runs_commands_and_handles_ctrl_c() {
     let server = Server::start();
     let mut bash = Bash::start(&server);
     assert_eq!(bash.run("echo one$((1))").trim(), "one1");
@@ -151,31 +151,31 @@ fn a_shell_in_the_terminal_answers_and_takes_control_characters() {
 }
 
 #[test]
-fn a_terminal_has_a_size_modes_and_an_end() {
+fn a_terminal_reports_its_modes_and_can_be_resized_and_hung_up() {
     let server = Server::start();
     let mut bash = Bash::start(&server);
     bash.type_line("trap 'echo resized' WINCH; stty -echo; cat");
     bash.wait_for_foreground("cat");
     let echoes = |bash: &Bash| bash.pty.modes().local_flags.contains(LocalFlags::ECHO);
-    assert!(!echoes(&bash), "stty reached the terminal");
+    assert!(!echoes(&bash), "stty did not turn echo off");
     bash.pty.write("\x04");
     bash.next_prompt();
     bash.pty.resize(50, 120);
     assert_eq!(bash.run("stty size").trim(), "50 120");
     let shell = bash.pty.leader();
     bash.pty.hang_up();
-    wait_until("the shell has got its hang-up", SOON, || shell.is_dead());
+    wait_until("the shell exits after the hang-up", SOON, || shell.is_dead());
 }
 
 #[test]
-fn proc_tells_groups_masks_and_files() {
+fn proc_reads_process_groups_signal_masks_and_open_files() {
     let script = "trap '' USR1; echo $$; exec sleep 60";
     let mut run = Run::of("sh", ["-c", script]).spawn();
     let job = run.job();
-    let stat = job.stat().expect("it runs");
-    let own = Process::find(std::process::id().cast_signed()).expect("this test");
-    assert_eq!(stat.ppid, own.pid);
-    assert_eq!(Some(stat.pgrp), own.stat().map(|stat| stat.pgrp));
+    let stat = job.stat().expect("a running process");
+    let this_process = Process::find(std::process::id().cast_signed()).expect("this test");
+    assert_eq!(stat.ppid, this_process.pid);
+    assert_eq!(Some(stat.pgrp), this_process.stat().map(|stat| stat.pgrp));
     // USR1 is signal 10: bit 9.
     let ignored = status_field(job.pid, "SigIgn").expect("a mask");
     assert!(ignored.ends_with("200"), "{ignored}");
@@ -195,11 +195,11 @@ fn a_run_starts_with_no_signal_ignored_or_blocked() {
 }
 
 #[test]
-fn signals_that_were_ignored_or_blocked_for_the_tests_are_not_for_a_run() {
-    let tests = std::env::current_exe().expect("a program has a file");
-    let tests = tests.to_str().expect("a path of ordinary characters");
+fn a_run_does_not_inherit_the_test_runners_ignored_or_blocked_signals() {
+    let tests = std::env::current_exe().expect("the path of the test binary");
+    let tests = tests.to_str().expect("a UTF-8 path");
     let start = "trap '' HUP INT QUIT TERM RTMIN+5; exec env --block-signal \"$@\"";
-    let one = "harness::a_run_starts_with_no_signal_ignored_or_blocked";
-    let run = Run::of("bash", ["-c", start, "bash", tests, "--exact", one]);
+    let test_name = "harness::a_run_starts_with_no_signal_ignored_or_blocked";
+    let run = Run::of("bash", ["-c", start, "bash", tests, "--exact", test_name]);
     run.finish().stdout_contains("1 passed").expect_status(0);
 }

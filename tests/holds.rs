@@ -14,20 +14,20 @@ fn run(server: &Server, args: &[&str]) -> Outcome {
 }
 
 #[test]
-fn what_one_shell_acquires_another_releases() {
+fn an_acquired_lock_is_released_only_with_its_token() {
     let server = Server::start();
-    let taken = run(&server, &["acquire", "--ttl", "1h", KEY]);
-    let text = taken.stdout_text();
+    let acquired = run(&server, &["acquire", "--ttl", "1h", KEY]);
+    let text = acquired.stdout_text();
     let token = text.trim_end();
-    taken.check(text.lines().count() == 1 && token.len() == 36, "the token alone");
-    taken.stdout(&text).expect_status(0);
+    acquired.check(text.lines().count() == 1 && token.len() == 36, "only the token on stdout");
+    acquired.stdout(&text).expect_status(0);
     sh(&server, &["-n"], "echo ran")
         .finish()
         .stderr_contains(", redlock-run acquire) for ")
         .expect_status(75);
-    let other = "00000000-0000-4000-8000-000000000000";
+    let other_token = "00000000-0000-4000-8000-000000000000";
     let before = server.redis.get(KEY);
-    run(&server, &["release", "--token", other, KEY])
+    run(&server, &["release", "--token", other_token, KEY])
         .stderr_contains("nothing was changed")
         .expect_status(79);
     assert_eq!(server.redis.get(KEY), before);
@@ -36,22 +36,22 @@ fn what_one_shell_acquires_another_releases() {
     run(&server, &["release", "--token", token, KEY]).any_output().expect_status(79);
 }
 
-/// Takes the lock with `acquire --ttl 1h`, and returns its token.
-fn taken_for_an_hour(server: &Server) -> String {
-    let taken = run(server, &["acquire", "--ttl", "1h", KEY]);
-    let text = taken.stdout_text();
-    taken.stdout(&text).expect_status(0);
+/// Returns the lock's token.
+fn acquire_for_an_hour(server: &Server) -> String {
+    let acquired = run(server, &["acquire", "--ttl", "1h", KEY]);
+    let text = acquired.stdout_text();
+    acquired.stdout(&text).expect_status(0);
     text.trim_end().to_owned()
 }
 
-/// What was asked while Redis stood still is carried out later: that was this release, whatever the next try hears.
+/// Redis executes the first request when it resumes. A retry then finds the lock gone, which must count as success.
 #[test]
-fn a_release_waits_for_a_redis_that_is_away_for_some_seconds() {
+fn release_waits_out_a_redis_outage_of_a_few_seconds() {
     let server = Server::start();
-    let token = taken_for_an_hour(&server);
+    let token = acquire_for_an_hour(&server);
     server.pause();
     let mut release = Run::on(&server, ["release", "--token", &token, KEY]).spawn();
-    // Longer on purpose than the end of a run would wait.
+    // Longer than the release at the end of a run would wait.
     std::thread::sleep(Duration::from_secs(3));
     server.resume();
     release.finish().expect_status(0);
@@ -63,41 +63,41 @@ fn run_date(args: &[&str]) -> String {
 }
 
 #[test]
-fn a_release_that_gives_up_says_until_when_the_lock_stays() {
+fn a_release_that_times_out_reports_when_the_lock_expires() {
     let server = Server::start();
     let clock = || -> u64 { run_date(&["+%s"]).parse().expect("seconds") };
     let before = clock();
-    let token = taken_for_an_hour(&server);
-    let ends =
+    let token = acquire_for_an_hour(&server);
+    let expiry_times =
         (before..=clock()).map(|second| run_date(&["-d", &format!("@{}", second + 3600), "+%H:%M:%S on %F"]));
     let release = ["release", "--url", "unix:///no/such/socket", "--token", &token, KEY];
     let began = Instant::now();
     let outcome = Run::without_url(release).finish();
     let text = outcome.stderr_text();
-    assert!(began.elapsed() > Duration::from_secs(9), "ten seconds of patience");
+    assert!(began.elapsed() > Duration::from_secs(9), "release must retry for ten seconds");
     outcome.check(
-        ends.into_iter().any(|end| text.contains(&format!("lock 'job' stays until {end}\n"))),
-        "its end",
+        expiry_times.into_iter().any(|end| text.contains(&format!("lock 'job' stays until {end}\n"))),
+        "the lock's expiry time",
     );
     outcome.stderr_contains("hint: run this again").expect_status(69);
 }
 
 #[test]
-fn a_signal_ends_the_wait_and_leaves_nothing() {
+fn a_signal_ends_a_waiting_acquire_and_leaves_the_lock_unchanged() {
     let server = Server::start();
     let _holder = holding(&server, &[]);
     let before = server.redis.get(KEY);
     let acquire = ["acquire", "--ttl", "1m", KEY];
     run(&server, &["acquire", "-n", "--ttl", "1m", KEY]).stderr_contains("held by").expect_status(75);
     let mut waiter = Run::on(&server, acquire).spawn();
-    wait_until("it waits", SOON, || server.waiters() == 1);
+    wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
     waiter.signal(SIGTERM);
     waiter.finish().expect_signal(SIGTERM);
     assert_eq!(server.redis.get(KEY), before);
 }
 
 #[test]
-fn a_token_that_nobody_can_read_is_given_back() {
+fn acquire_releases_the_lock_if_it_cannot_print_the_token() {
     let server = Server::start();
     let line = format!("redlock-run acquire --ttl 1m {KEY} >/dev/full");
     let outcome = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).finish();
@@ -110,12 +110,12 @@ fn a_token_that_nobody_can_read_is_given_back() {
 }
 
 #[test]
-fn by_force_the_lock_of_an_owner_that_is_gone_is_released() {
+fn force_releases_a_lock_without_its_token_but_never_deletes_a_list() {
     let server = Server::start();
     run(&server, &["release", "--force", KEY]).stderr_contains("is free").expect_status(1);
     run(&server, &["acquire", "--ttl", "1h", KEY]).any_output().expect_status(0);
     let mut waiter = sh(&server, &[], "echo mine").spawn();
-    wait_until("it waits", SOON, || server.waiters() == 1);
+    wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
     run(&server, &["release", "--force", KEY]).stderr_contains("is released").expect_status(0);
     waiter.finish().stdout("mine\n").expect_status(0);
     server.redis.tell(&["RPUSH", KEY, "a task"]);
@@ -124,16 +124,16 @@ fn by_force_the_lock_of_an_owner_that_is_gone_is_released() {
 }
 
 #[test]
-fn on_a_terminal_force_asks_first() {
+fn on_a_terminal_force_asks_for_confirmation() {
     let server = Server::start();
     run(&server, &["acquire", "--ttl", "1h", KEY]).any_output().expect_status(0);
     let mut bash = Bash::start(&server);
-    for (answer, there) in [("no\n", true), ("\x03", true), ("yes\n", false)] {
+    for (answer, still_held) in [("no\n", true), ("\x03", true), ("yes\n", false)] {
         bash.type_line(&format!("redlock-run release --force {KEY}"));
         bash.pty.read_until("Type yes");
         bash.pty.write(answer);
         bash.next_prompt();
-        assert_eq!(server.redis.exists(KEY), there);
+        assert_eq!(server.redis.exists(KEY), still_held);
     }
 }
 
@@ -149,19 +149,19 @@ fn force_needs_only_a_majority_of_the_nodes() {
 }
 
 #[test]
-fn under_nohup_acquire_goes_on_waiting_after_a_hang_up() {
+fn under_nohup_acquire_keeps_waiting_after_sighup() {
     let server = Server::start();
     let holder = holding(&server, &[]);
     let line = ["redlock-run", "acquire", "--url", &server.url(), "--ttl", "1h", KEY];
     let mut waiter = Run::of("nohup", line).spawn();
-    wait_until("it waits", SOON, || server.waiters() == 1);
+    wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
     waiter.signal(SIGHUP);
     holder.signal(SIGTERM);
     waiter.finish().any_output().expect_status(0);
 }
 
 #[test]
-fn a_length_and_a_token_must_be_given() {
+fn acquire_requires_a_ttl_and_release_a_valid_token() {
     let server = Server::start();
     run(&server, &["acquire", KEY]).stderr_contains("--ttl").expect_status(64);
     run(&server, &["release", KEY]).stderr_contains("--token").expect_status(64);

@@ -1,5 +1,5 @@
-//! Names of hosts that only the system's own resolver knows (mDNS, LDAP, `*.localhost`): getent(1) is asked for them. Here
-//! it is a script.
+//! Host names that only the system's resolver knows (mDNS, LDAP, `*.localhost`) are looked up with getent(1). These
+//! tests replace it with a script.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::{Nest, Outcome, Run, Server};
 /// A name that no other resolver knows.
 const NAME: &str = "redis.invalid";
 
-/// One try with a Redis at [`NAME`], where getent(1) is this script.
+/// Makes one attempt to lock on the host [`NAME`], with the script `getent` in place of getent(1).
 fn run(server: &Server, getent: &str) -> Outcome {
     let nest = Nest::new();
     write_executable(&nest.dir().join("getent"), &format!("#!/bin/sh\n{getent}\n"), 0o755);
@@ -32,7 +32,7 @@ fn a_host_that_only_the_systems_resolver_knows_is_found() {
 }
 
 #[test]
-fn a_getent_that_knows_nothing_or_misbehaves_is_as_good_as_none() {
+fn the_run_exits_69_if_getent_finds_nothing_or_misbehaves() {
     let server = Server::start_on_port(&[]);
     for getent in ["exit 2", "yes 'no address'", "echo '::1%lo STREAM'; kill -SEGV $$", "exec sleep 600"] {
         let outcome = run(&server, getent).within(Duration::from_secs(8));

@@ -1,5 +1,5 @@
-//! What releases have promised to scripts: options, verbs, variables, exit statuses, members of JSON. Nothing is ever taken
-//! out of these tables. `make compat` compares with the released programs themselves.
+//! The released interface that scripts rely on: options, verbs, variables, exit statuses and JSON members. Never remove
+//! an entry from these tables. `make compat` tests against the released programs themselves.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::support::jobs::sh;
 use crate::support::{Nest, Outcome, Run, Server};
 
-/// Words behind `redlock-run`, and the exit status.
-const LINES: &[(&str, i32)] = &[
+/// Arguments of `redlock-run`, and the expected exit status.
+const COMMAND_LINES: &[(&str, i32)] = &[
     ("-k job true", 0),
     ("--key job -- true", 0),
     ("-k job -u $REDLOCK_RUN_URL --url $REDLOCK_RUN_URL true", 78), // one server, named twice
@@ -26,13 +26,13 @@ const LINES: &[(&str, i32)] = &[
     ("-k job -q true && redlock-run -k job --quiet true", 0),
     ("-k job -v true && redlock-run -k job --verbose true", 0),
     ("-h && redlock-run --help && redlock-run -V && redlock-run --version", 0),
-    // Of which the servers here can do nothing.
+    // The test server has neither Sentinel nor TLS, so these options parse and then fail.
     ("-k job --sentinel master true", 77),
     ("-k job --cacert pw true", 78),
     ("-k job --cert pw true", 78),
     ("-k job --cert-key pw true", 78),
     ("-k job --sni name true", 78),
-    // What stands at the key `held`, and at `list`.
+    // Another tool holds the lock `held`, and `list` is not a lock.
     ("-k held -n true", 75),
     ("-k held --nonblock true", 75),
     ("-k held --nb true", 75),
@@ -41,7 +41,7 @@ const LINES: &[(&str, i32)] = &[
     ("-k held -n -E 0 true", 0),
     ("-k held -n --conflict-exit-code 9 true", 9),
     ("-k list -n true", 76),
-    // Once for each tick.
+    // One run per tick.
     ("-k tick --once-per 1d true", 0),
     ("-k tick --once-per 1d true", 0),
     ("-k tick --once-per 1d false", 78),
@@ -69,7 +69,7 @@ const LINES: &[(&str, i32)] = &[
     ("completions bash && redlock-run completions zsh && redlock-run completions fish", 0),
     ("completions elvish && redlock-run completions powershell", 0),
     ("man", 0),
-    // Other ends.
+    // Other exit statuses.
     ("-k job --no-such-option true", 64),
     ("-k job --ttl 1x true", 64),
     ("-k job -u unix:///no/such/socket -n true", 69),
@@ -80,8 +80,8 @@ const LINES: &[(&str, i32)] = &[
     ("-k job no-such-command", 127),
 ];
 
-/// Variables that are read, each with a value that shows it in the status of `redlock-run -k job true`.
-const READ: &[(&str, &str, i32)] = &[
+/// Environment variables, each with a bad value and the status that it causes in `redlock-run -k job true`.
+const VARIABLES: &[(&str, &str, i32)] = &[
     ("REDLOCK_RUN_URL", "http://here", 78),
     ("REDLOCK_RUN_PASSWORD", "wrong", 77),
     ("REDLOCK_RUN_SENTINEL", "master", 77),
@@ -89,7 +89,7 @@ const READ: &[(&str, &str, i32)] = &[
     ("REDLOCK_RUN_WAIT", "1x", 78),
 ];
 
-/// A server with a password, where another tool holds the lock `held`, and `list` is no lock.
+/// Starts a server with a password, where another tool holds the lock `held` and the key `list` is a list.
 fn server() -> Server {
     let server = Server::start_with_password("secret");
     server.redis.tell(&["SET", "held", "by another tool", "PX", "600000"]);
@@ -97,37 +97,38 @@ fn server() -> Server {
     server
 }
 
-/// A line of shell in a directory with the password's file.
-fn line(server: &Server, nest: &Nest, line: &str) -> Run {
+/// A shell command that runs in `nest`, with the server's URL and password in its environment.
+fn shell(server: &Server, nest: &Nest, line: &str) -> Run {
     let run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
     run.env("REDLOCK_RUN_PASSWORD", "secret").in_dir(nest.dir())
 }
 
 #[test]
-fn every_line_that_a_release_has_understood_ends_as_it_did() {
+fn every_released_command_line_keeps_its_exit_status() {
     let (server, nest) = (server(), Nest::new());
     nest.script("pw", "secret\n");
-    let mut wrong = String::new();
-    for (words, status) in LINES {
-        let outcome = line(&server, &nest, &format!("redlock-run {words}")).finish();
+    let mut failures = String::new();
+    for (args, status) in COMMAND_LINES {
+        let outcome = shell(&server, &nest, &format!("redlock-run {args}")).finish();
         if outcome.code() != Some(*status) {
-            let _ = writeln!(wrong, "{words}: {:?}, not {status}: {}", outcome.code(), outcome.stderr_text());
+            let _ =
+                writeln!(failures, "{args}: {:?}, not {status}: {}", outcome.code(), outcome.stderr_text());
         }
     }
-    assert!(wrong.is_empty(), "\n{wrong}");
+    assert!(failures.is_empty(), "\n{failures}");
 }
 
 #[test]
-fn every_variable_that_a_release_has_read_is_read() {
+fn every_released_environment_variable_is_still_read() {
     let (server, nest) = (server(), Nest::new());
-    for (name, value, status) in READ {
-        let run = line(&server, &nest, "redlock-run -k job true").env(name, value);
+    for (name, value, status) in VARIABLES {
+        let run = shell(&server, &nest, "redlock-run -k job true").env(name, value);
         run.finish().any_output().expect_status(*status);
     }
 }
 
 #[test]
-fn a_command_finds_every_variable_that_a_release_has_given_it() {
+fn the_job_still_gets_every_released_environment_variable() {
     let server = Server::start();
     let names = "KEY TOKEN FENCING_TOKEN HELD LEASE_MS SLOT";
     let script =
@@ -135,7 +136,7 @@ fn a_command_finds_every_variable_that_a_release_has_given_it() {
     sh(&server, &["--slots", "2"], &script).finish().expect_status(0);
 }
 
-/// The members of each object that a line prints.
+/// The member names of each JSON object on stdout.
 fn members(outcome: &Outcome) -> Vec<BTreeSet<String>> {
     let text = outcome.stdout_text();
     let objects = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("an object"));
@@ -143,29 +144,29 @@ fn members(outcome: &Outcome) -> Vec<BTreeSet<String>> {
 }
 
 #[test]
-fn json_has_every_member_that_a_release_has_given_it() {
+fn json_output_still_has_every_released_member() {
     let (server, nest) = (server(), Nest::new());
-    let print = |words: &str| members(&line(&server, &nest, &format!("redlock-run {words}")).finish());
-    let has = |found: &BTreeSet<String>, wanted: &str| {
-        for member in wanted.split(' ') {
+    let members_of = |args: &str| members(&shell(&server, &nest, &format!("redlock-run {args}")).finish());
+    let assert_has = |found: &BTreeSet<String>, expected: &str| {
+        for member in expected.split(' ') {
             assert!(found.contains(member), "{member} is not in {found:?}");
         }
     };
-    let ours = "key state holder pid program since held_for_ms note expires_in_ms last_run";
-    has(&print("-k job --note text redlock-run status --json job")[0], ours);
-    has(&print("status --json held")[0], "key state expires_in_ms last_run");
-    has(&print("status --json list")[0], "key state expires_in_ms type last_run");
-    has(&print("status --json free")[0], "key state last_run");
-    let findings = print("check --json");
+    let own_lock_members = "key state holder pid program since held_for_ms note expires_in_ms last_run";
+    assert_has(&members_of("-k job --note text redlock-run status --json job")[0], own_lock_members);
+    assert_has(&members_of("status --json held")[0], "key state expires_in_ms last_run");
+    assert_has(&members_of("status --json list")[0], "key state expires_in_ms type last_run");
+    assert_has(&members_of("status --json free")[0], "key state last_run");
+    let findings = members_of("check --json");
     for finding in &findings {
-        has(finding, "verdict node about text");
+        assert_has(finding, "verdict node about text");
     }
     assert!(findings.iter().any(|finding| finding.contains("hint")));
 }
 
-/// A name that a release accepts for a lock cannot be taken away later.
+/// A lock name that a released version accepts must never become reserved.
 #[test]
-fn these_names_are_reserved_and_no_others() {
+fn the_reserved_key_suffixes_are_unchanged() {
     let server = Server::start();
     for (status, suffixes) in [
         (78, "wake fence last tick newest runs intent holds slot:2 wake:7"),

@@ -1,6 +1,6 @@
-//! Other tools on the same key: redis-py's `Lock` and we keep each other out.
+//! Other tools on the same key: redis-py's `Lock` and redlock-run exclude each other.
 //!
-//! Needs python3 with venv and PyPI; without them these tests say so and pass.
+//! Needs python3 with venv, and PyPI. Without them these tests print "skipped" and pass.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,13 +11,13 @@ use crate::support::borrowed::{self, succeeds};
 use crate::support::jobs::{Gate, KEY, holding, sh};
 use crate::support::{Run, Running, Server, stalls};
 
-/// Prints what redis-py makes of the lock; each line is flushed for the test to see.
+/// Python code that defines `lock`, and `say`, which prints a line and flushes it so that the test sees it at once.
 const PRELUDE: &str = "import sys, time, redis\n\
     r = redis.Redis(unix_socket_path=sys.argv[1])\n\
     lock = r.lock('job', timeout=float(sys.argv[2]) or None)\n\
     say = lambda *words: print(*words, flush=True)\n";
 
-/// The interpreter of an environment that has redis-py, if there can be one.
+/// The interpreter of a venv with redis-py, or `None` if that cannot be installed.
 fn python() -> Option<&'static Path> {
     static PYTHON: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = PYTHON.get_or_init(|| {
@@ -31,12 +31,12 @@ fn python() -> Option<&'static Path> {
         borrowed::once(&home, has_redis, install).then_some(python)
     });
     if found.is_none() {
-        println!("skipped: no python3 with venv, or redis-py is not to be had");
+        println!("skipped: no python3 with venv, or redis-py cannot be installed");
     }
     found.as_deref()
 }
 
-/// Starts redis-py code after the prelude; `lease` in seconds, 0 for its default of none.
+/// Starts `code` after [`PRELUDE`]. `lease` is in seconds; 0 means no expiry, which is redis-py's default.
 fn redis_py(python: &Path, server: &Server, lease: &str, code: &str) -> Running {
     let socket = server.socket();
     let script = format!("{PRELUDE}{code}");
@@ -44,7 +44,7 @@ fn redis_py(python: &Path, server: &Server, lease: &str, code: &str) -> Running 
 }
 
 #[test]
-fn redis_py_is_kept_out_while_we_hold_the_lock() {
+fn redis_py_cannot_acquire_a_lock_that_a_run_holds() {
     let Some(python) = python() else { return };
     let server = Server::start();
     let _run = holding(&server, &[]);
@@ -57,7 +57,7 @@ fn redis_py_is_kept_out_while_we_hold_the_lock() {
 }
 
 #[test]
-fn redis_py_takes_the_lock_after_our_release_within_its_own_poll() {
+fn redis_py_acquires_the_lock_after_a_run_releases_it() {
     let Some(python) = python() else { return };
     let server = Server::start();
     let run = holding(&server, &[]);
@@ -71,7 +71,7 @@ fn redis_py_takes_the_lock_after_our_release_within_its_own_poll() {
 }
 
 #[test]
-fn redis_py_keeps_us_out_and_we_take_over_within_a_second_and_a_quarter() {
+fn a_run_waits_for_redis_py_and_acquires_the_lock_soon_after_its_release() {
     let Some(python) = python() else { return };
     for lease in ["0", "30"] {
         let server = Server::start();
@@ -85,21 +85,21 @@ fn redis_py_keeps_us_out_and_we_take_over_within_a_second_and_a_quarter() {
         ours.wait_for_stderr("held by");
         gate.open();
         let ours = ours.finish();
-        let taken: f64 = ours.stdout_text().trim().parse().expect("a time");
+        let acquired_at: f64 = ours.stdout_text().trim().parse().expect("a time");
         ours.any_output().expect_status(0);
         let outcome = other.finish();
-        let freed: f64 =
+        let released_at: f64 =
             outcome.stdout_text().lines().nth(1).and_then(|line| line.parse().ok()).expect("a time");
         outcome.any_output().expect_status(0);
-        // 1.25 s is the promise, the rest is for starting `date` on a busy machine.
+        // The promise is 1.25 s. The extra second is for starting `date` on a busy machine.
         let at = |seconds: f64| UNIX_EPOCH + Duration::from_secs_f64(seconds);
-        let limit = 2.25 + stalls::between(at(freed), at(taken)).as_secs_f64();
-        assert!(taken - freed < limit, "{} s after the release", taken - freed);
+        let limit = 2.25 + stalls::between(at(released_at), at(acquired_at)).as_secs_f64();
+        assert!(acquired_at - released_at < limit, "{} s after the release", acquired_at - released_at);
     }
 }
 
 #[test]
-fn redis_py_cannot_release_or_extend_what_is_ours() {
+fn redis_py_cannot_release_or_extend_a_lock_that_a_run_holds() {
     let Some(python) = python() else { return };
     let server = Server::start();
     let code = "lock.acquire(); say('held')\n\

@@ -1,12 +1,12 @@
-//! The order of the layers, read from the source: what is low knows nothing of what is high.
+//! Checks the layering in the source text: a lower layer never uses a higher one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A word, and where in `src/` it may stand.
+/// A word, and the parts of `src/` that may use it.
 struct Rule {
     word: &'static str,
-    /// Beginnings of paths below `src/`.
+    /// Path prefixes, relative to `src/`.
     only_in: &'static [&'static str],
 }
 
@@ -16,12 +16,12 @@ const RULES: &[Rule] = &[
     // main.rs: the attribute that exports `main` to the C runtime; nss.rs: a call to the C library; threads.rs: system
     // calls that no library wraps.
     Rule { word: "unsafe", only_in: &["child/", "main.rs", "nss.rs", "threads.rs"] },
-    // A static binary must be told first how to look names up.
+    // A static binary must configure NSS before it looks up a name.
     Rule { word: "ToSocketAddrs", only_in: &["nss.rs"] },
     Rule { word: "User::from", only_in: &["nss.rs"] },
     // Processes and signals.
     Rule { word: "signal_hook::", only_in: &["child/", "verbs/"] },
-    // Also threads.rs: all threads but the first block all signals.
+    // threads.rs blocks all signals in every thread except the main one.
     Rule { word: "nix::sys::signal", only_in: &["child/", "threads.rs"] },
     Rule { word: "nix::sys::wait", only_in: &["child/"] },
     Rule { word: "nix::sys::prctl", only_in: &["child/"] },
@@ -30,12 +30,16 @@ const RULES: &[Rule] = &[
     Rule { word: "Command::new", only_in: &["child/", "nss.rs", "verbs/check/programs.rs"] },
 ];
 
-/// Layer 0: numbers, words, time.
-const WORDS: &[&str] = &["exit_status.rs", "stderr.rs", "threads.rs", "escape.rs", "duration.rs", "clock.rs"];
+/// Layer 0: exit statuses, text, threads and time.
+const BASE_LAYER: &[&str] =
+    &["exit_status.rs", "stderr.rs", "threads.rs", "escape.rs", "duration.rs", "clock.rs"];
 
-/// What is low, and what it must know nothing of. Files that are not named are above all these.
-const ORDER: &[(&[&str], &[&str])] = &[
-    (WORDS, &["crate::lease", "crate::node", "crate::lock", "crate::child", "crate::config", "anyhow::"]),
+/// Each layer's paths, and what it must not use. Files that are not listed are above all these layers.
+const LAYERS: &[(&[&str], &[&str])] = &[
+    (
+        BASE_LAYER,
+        &["crate::lease", "crate::node", "crate::lock", "crate::child", "crate::config", "anyhow::"],
+    ),
     (&["lease/"], &["crate::node", "crate::lock", "crate::child", "crate::config", "anyhow::"]),
     (&["node/"], &["crate::lock", "crate::child", "crate::config", "anyhow::"]),
     (&["lock/"], &["crate::child", "crate::config", "anyhow::"]),
@@ -43,11 +47,11 @@ const ORDER: &[(&[&str], &[&str])] = &[
     (&["cli/"], &["crate::node", "crate::lock", "crate::child", "crate::config"]),
 ];
 
-/// What the vocabulary of the lock must do without: it is pure and never reads a clock.
+/// Forbidden in `lease/`, which is pure: it does no I/O and never reads a clock.
 const IMPURE: &[&str] =
     &["nix::", "libc::", "Instant::now", "SystemTime::now", "BootTime::now", "std::env", "std::fs"];
 
-/// Everything below `src/` with its path there.
+/// The relative path and the text of every Rust file in `src/`.
 pub(crate) fn sources() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut found = Vec::new();
@@ -57,15 +61,15 @@ pub(crate) fn sources() -> Vec<(String, String)> {
             let path = entry.path();
             if path.is_dir() {
                 folders.push(path);
-            } else if path.extension().is_some_and(|ending| ending == "rs") {
-                found.push((below(&root, &path), read(&path)));
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                found.push((relative_path(&root, &path), read(&path)));
             }
         }
     }
     found
 }
 
-fn below(root: &Path, path: &Path) -> String {
+fn relative_path(root: &Path, path: &Path) -> String {
     let relative: PathBuf = path.strip_prefix(root).expect("below src/").into();
     relative.display().to_string()
 }
@@ -74,56 +78,55 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).expect("a source file")
 }
 
-/// The part of a line that is code. A `//` inside a string cuts too much, which hides nothing
-/// here: no rule's word follows a URL.
+/// A line without its comment. A `//` inside a string cuts off too much, but no forbidden word follows a URL.
 fn code(line: &str) -> &str {
     line.split_once("//").map_or(line, |(code, _)| code)
 }
 
-/// Whether `word` stands in `code` as a word of its own.
-fn says(code: &str, word: &str) -> bool {
-    let is_part = |c: char| c.is_alphanumeric() || c == '_';
+/// Whether `code` contains `word`, other than as part of a longer identifier.
+fn contains_word(code: &str, word: &str) -> bool {
+    let is_identifier_char = |c: char| c.is_alphanumeric() || c == '_';
     code.match_indices(word).any(|(at, _)| {
         let before = code[..at].chars().next_back();
         let after = code[at + word.len()..].chars().next();
-        let ends_open = word.ends_with(':') || !after.is_some_and(is_part);
-        !before.is_some_and(is_part) && ends_open
+        let ends_at_boundary = word.ends_with(':') || !after.is_some_and(is_identifier_char);
+        !before.is_some_and(is_identifier_char) && ends_at_boundary
     })
 }
 
 fn violations(path: &str, text: &str) -> Vec<String> {
     let mut found = impurities(path, text);
-    found.extend(upward(path, text));
+    found.extend(upward_uses(path, text));
     for rule in RULES {
-        if rule.only_in.iter().any(|place| path.starts_with(place)) {
+        if rule.only_in.iter().any(|prefix| path.starts_with(prefix)) {
             continue;
         }
         let lines = text.lines().enumerate();
-        let wrong = lines.filter(|(_, line)| says(code(line), rule.word));
+        let wrong = lines.filter(|(_, line)| contains_word(code(line), rule.word));
         found.extend(wrong.map(|(number, _)| {
-            format!("src/{path}:{}: {} belongs into {:?}", number + 1, rule.word, rule.only_in)
+            format!("src/{path}:{}: {} is allowed only in {:?}", number + 1, rule.word, rule.only_in)
         }));
     }
     found
 }
 
-/// Words of higher layers in a file of a lower one.
-fn upward(path: &str, text: &str) -> Vec<String> {
-    let below = |places: &[&str]| places.iter().any(|place| path.starts_with(place));
-    let words = ORDER.iter().filter(|(places, _)| below(places)).flat_map(|(_, words)| *words);
-    let found = words.filter(|word| text.lines().any(|line| says(code(line), word)));
-    found.map(|word| format!("src/{path}: {word} is above it")).collect()
+/// Finds uses of a higher layer in a file.
+fn upward_uses(path: &str, text: &str) -> Vec<String> {
+    let is_in = |prefixes: &[&str]| prefixes.iter().any(|prefix| path.starts_with(prefix));
+    let words = LAYERS.iter().filter(|(prefixes, _)| is_in(prefixes)).flat_map(|(_, words)| *words);
+    let found = words.filter(|word| text.lines().any(|line| contains_word(code(line), word)));
+    found.map(|word| format!("src/{path}: {word} belongs to a higher layer")).collect()
 }
 
 fn impurities(path: &str, text: &str) -> Vec<String> {
-    let product = text.split("#[cfg(test)]").next().unwrap_or_default();
+    let without_tests = text.split("#[cfg(test)]").next().unwrap_or_default();
     let words = IMPURE.iter().filter(|_| path.starts_with("lease/"));
-    let found = words.filter(|word| product.lines().any(|line| says(code(line), word)));
-    found.map(|word| format!("src/{path}: {word} in the pure vocabulary")).collect()
+    let found = words.filter(|word| without_tests.lines().any(|line| contains_word(code(line), word)));
+    found.map(|word| format!("src/{path}: {word} is not allowed in pure code")).collect()
 }
 
 #[test]
-fn every_layer_uses_only_what_lies_below_it() {
+fn no_layer_uses_a_higher_one() {
     let sources = sources();
     assert!(!sources.is_empty());
     let wrong: Vec<String> = sources.iter().flat_map(|(path, text)| violations(path, text)).collect();
@@ -137,17 +140,17 @@ fn main_is_a_few_lines_and_everything_is_in_the_library() {
 }
 
 #[test]
-fn no_source_is_left_unfinished() {
+fn no_source_contains_todo_unimplemented_or_dbg() {
     for (path, text) in sources() {
         for word in ["todo!", "unimplemented!", "dbg!"] {
-            let left = text.lines().any(|line| code(line).contains(word));
-            assert!(!left, "src/{path}: {word}");
+            let found = text.lines().any(|line| code(line).contains(word));
+            assert!(!found, "src/{path}: {word}");
         }
     }
 }
 
 #[test]
-fn the_rules_find_what_they_forbid() {
+fn the_rules_detect_violations() {
     let wrong = [
         ("lease/key.rs", "use redis::Client;"),
         ("run.rs", "    nix::unistd::fork();"),

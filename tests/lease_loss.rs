@@ -1,4 +1,4 @@
-//! Losing the lock, or fearing so: the job is stopped in time, and the new holder is spared.
+//! When the lock is lost or cannot be renewed, the job is ended in time and a new holder's lock is left alone.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -7,12 +7,12 @@ use crate::support::lease::end_of_lease;
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Outcome, Process, Proxy, Run, Server, wait_until};
 
-/// Ends with 0 when asked to, having said so.
+/// Prints its pid. On TERM it prints "bye" and exits with 0.
 const ENDS_CLEANLY: &str = "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
 
-/// A run with a lease of 4 s, whose next extension comes within 0.96 s, and which stands a stall of the
-/// machine for nearly 2 s.
-fn started(server: &Server, options: &[&str], script: &str) -> crate::support::Running {
+/// Starts a run and waits for its job. The lease of 4 s is renewed every 0.96 s, and survives a machine stall of nearly
+/// 2 s.
+fn start_job(server: &Server, options: &[&str], script: &str) -> crate::support::Running {
     let mut all = vec!["--ttl", "4s"];
     all.extend(options);
     let mut run = sh(server, &all, script).spawn();
@@ -23,23 +23,23 @@ fn started(server: &Server, options: &[&str], script: &str) -> crate::support::R
 #[test]
 fn a_deleted_key_stops_the_job() {
     let server = Server::start();
-    let mut run = started(&server, &[], ENDS_CLEANLY);
+    let mut run = start_job(&server, &[], ENDS_CLEANLY);
     server.redis.tell(&["DEL", KEY]);
     let outcome = run.finish();
-    let asked = outcome.stdout_text().ends_with("bye\n");
-    outcome.check(asked, "a job that was asked with TERM");
+    let got_term = outcome.stdout_text().ends_with("bye\n");
+    outcome.check(got_term, "a job that got TERM");
     outcome
         .stdout_contains("bye")
         .stderr_contains("redlock-run: lost lock 'job' after ")
         .stderr_contains("stopping 'sh' (pid ")
         .expect_status(79);
-    assert!(!server.redis.exists(KEY), "never set again");
+    assert!(!server.redis.exists(KEY), "the key must not be recreated");
 }
 
 #[test]
 fn losing_the_lock_stops_the_job_and_spares_the_new_holder() {
     let server = Server::start();
-    let mut run = started(&server, &[], ENDS_CLEANLY);
+    let mut run = start_job(&server, &[], ENDS_CLEANLY);
     let value =
         r#"{"token":"x","holder":"ci@runner-9","pid":7,"program":"p","since":"2026-11-30T07:02:11Z"}"#;
     server.redis.tell(&["SET", KEY, value, "PX", "60000"]);
@@ -49,14 +49,14 @@ fn losing_the_lock_stops_the_job_and_spares_the_new_holder() {
         .stderr_contains("the key now belongs to ci@runner-9")
         .expect_status(79);
     assert_eq!(server.redis.get(KEY).as_deref(), Some(value));
-    // 60 s less the seconds that the test took: neither extended nor cut.
+    // 60 s minus the test's duration: the new holder's lease was neither extended nor shortened.
     assert!((30_000..60_000).contains(&server.redis.pttl(KEY)));
-    assert!(!server.redis.exists("job:wake"), "no baton: nothing was released");
+    assert!(!server.redis.exists("job:wake"), "there must be no wake-up without a release");
 }
 
-/// The job is dead before Redis has said who has the lock now: what is not known is not told.
+/// The job dies before the reply that identifies the new holder arrives.
 #[test]
-fn a_successor_that_is_not_known_is_not_invented() {
+fn the_loss_message_names_no_holder_if_the_new_one_is_unknown() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let run = sh(&server, &["--ttl", "4s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url());
@@ -66,14 +66,14 @@ fn a_successor_that_is_not_known_is_not_invented() {
     server.redis.tell(&["SET", KEY, "foreign"]);
     let outcome = run.finish();
     let text = outcome.stderr_text();
-    outcome.check(text.contains("the key is not ours any more; stopping"), "what is known");
+    outcome.check(text.contains("the key is not ours any more; stopping"), "a message that names no holder");
     outcome.any_output().expect_status(79);
 }
 
 #[test]
-fn a_key_that_became_something_else_is_a_lost_lock() {
+fn a_key_that_changes_its_type_counts_as_a_lost_lock() {
     let server = Server::start();
-    let mut run = started(&server, &[], ENDS_CLEANLY);
+    let mut run = start_job(&server, &[], ENDS_CLEANLY);
     server.redis.tell(&["DEL", KEY]);
     server.redis.tell(&["RPUSH", KEY, "x"]);
     run.finish().stdout_contains("bye").stderr_contains("lost lock 'job'").expect_status(79);
@@ -81,18 +81,18 @@ fn a_key_that_became_something_else_is_a_lost_lock() {
 }
 
 #[test]
-fn a_job_that_ignores_term_is_killed_after_the_grace() {
+fn a_job_that_ignores_term_is_killed_after_the_grace_period() {
     let server = Server::start();
-    let mut run = started(&server, &[], IGNORES_TERM);
+    let mut run = start_job(&server, &[], IGNORES_TERM);
     server.redis.tell(&["DEL", KEY]);
     run.finish().any_output().within(Duration::from_secs(15)).expect_status(79);
     assert!(run.processes().is_empty());
 }
 
 #[test]
-fn a_job_that_cleans_up_within_the_grace_is_not_killed() {
+fn a_job_that_cleans_up_within_the_grace_period_is_not_killed() {
     let server = Server::start();
-    // The grace is a quarter of the lease, 2 s: the clean-up takes a tenth of it.
+    // The grace period is a quarter of the lease, 2 s. The clean-up takes a tenth of that.
     let script = "trap 'sleep 0.2; echo clean; exit 5' TERM; echo $$; while :; do sleep 0.02; done";
     let mut run = sh(&server, &["--ttl", "8s"], script).spawn();
     run.job();
@@ -108,7 +108,7 @@ fn a_job_that_cleans_up_within_the_grace_is_not_killed() {
 fn with_kill_after_zero_term_and_kill_come_together() {
     let server = Server::start();
     let script = "trap 'sleep 1; echo late' TERM; echo $$; while :; do sleep 0.02; done";
-    let mut run = started(&server, &["--kill-after", "0"], script);
+    let mut run = start_job(&server, &["--kill-after", "0"], script);
     server.redis.tell(&["DEL", KEY]);
     let outcome = run.finish();
     let late = outcome.stdout_text().contains("late");
@@ -117,17 +117,17 @@ fn with_kill_after_zero_term_and_kill_come_together() {
 }
 
 #[test]
-fn the_first_signal_is_the_one_asked_for() {
+fn the_signal_option_replaces_term() {
     let server = Server::start();
     let script = "trap 'echo usr1; exit 0' USR1; echo $$; while :; do sleep 0.02; done";
-    let mut run = started(&server, &["--signal", "USR1"], script);
+    let mut run = start_job(&server, &["--signal", "USR1"], script);
     server.redis.tell(&["DEL", KEY]);
     run.finish().stdout_contains("usr1").stderr_contains("lost lock 'job'").expect_status(79);
 }
 
-/// The end of a run whose job goes on until `change` is made, with a lease so long that only the release
-/// can notice it.
-fn ended_after(
+/// Starts a job, applies `change`, and lets the job finish with `script_end`. The lease is so long that no renewal is
+/// due before the release.
+fn finish_after(
     server: &mut Server,
     url: &str,
     script_end: &str,
@@ -142,10 +142,10 @@ fn ended_after(
     run.finish().stdout(run.stdout_so_far())
 }
 
-fn noticed_at_the_release(changes: &[&[&str]], script_end: &str, status: i32) -> Server {
+fn assert_release_reports_loss(changes: &[&[&str]], script_end: &str, status: i32) -> Server {
     let mut server = Server::start();
     let url = server.url();
-    let outcome = ended_after(&mut server, &url, script_end, |server| {
+    let outcome = finish_after(&mut server, &url, script_end, |server| {
         for change in changes {
             server.redis.tell(change);
         }
@@ -155,52 +155,52 @@ fn noticed_at_the_release(changes: &[&[&str]], script_end: &str, status: i32) ->
 }
 
 #[test]
-fn a_success_without_the_lock_is_no_success() {
-    noticed_at_the_release(&[&["DEL", KEY]], "exit 0", 79);
+fn a_loss_found_at_release_turns_status_0_into_79() {
+    assert_release_reports_loss(&[&["DEL", KEY]], "exit 0", 79);
 }
 
-/// langgenius/dify#32297: the release's trouble hid the job's own failure.
+/// langgenius/dify#32297: a failed release hides the job's own failure.
 #[test]
 fn a_lost_lock_does_not_hide_the_jobs_own_failure() {
-    noticed_at_the_release(&[&["DEL", KEY]], "exit 3", 3);
+    assert_release_reports_loss(&[&["DEL", KEY]], "exit 3", 3);
 }
 
 #[test]
 fn the_release_never_deletes_a_foreign_value() {
-    let server = noticed_at_the_release(&[&["SET", KEY, "foreign"]], "exit 0", 79);
+    let server = assert_release_reports_loss(&[&["SET", KEY, "foreign"]], "exit 0", 79);
     assert_eq!(server.redis.get(KEY).as_deref(), Some("foreign"));
 }
 
 #[test]
 fn a_key_that_became_a_list_before_the_release_is_a_lost_lock() {
-    let server = noticed_at_the_release(&[&["DEL", KEY], &["RPUSH", KEY, "x", "y"]], "exit 0", 79);
+    let server = assert_release_reports_loss(&[&["DEL", KEY], &["RPUSH", KEY, "x", "y"]], "exit 0", 79);
     assert_eq!(server.redis.query::<Vec<String>>(&["LRANGE", KEY, "0", "-1"]), ["x", "y"]);
 }
 
-/// Both ways to a server: a connection that it has closed shows differently on each.
-const WAYS: [fn(&Server) -> String; 2] = [Server::url, Server::tcp_url];
+/// Unix socket and TCP: a connection that the server has closed fails differently on each.
+const TRANSPORTS: [fn(&Server) -> String; 2] = [Server::url, Server::tcp_url];
 
-/// Redis had no persistence: it came back without the lock, and closed the connection on its way.
+/// Without persistence, a restart loses the lock. It also closes the run's connection.
 #[test]
-fn a_lock_that_a_restarted_redis_has_forgotten_is_lost() {
-    for way in WAYS {
+fn a_redis_restart_without_persistence_loses_the_lock() {
+    for url_of in TRANSPORTS {
         let mut server = Server::start_on_port(&[]);
-        let url = way(&server);
+        let url = url_of(&server);
         let restart = |server: &mut Server| {
             server.kill();
             server.start_again();
         };
-        ended_after(&mut server, &url, "exit 0", restart).any_output().expect_status(79);
+        finish_after(&mut server, &url, "exit 0", restart).any_output().expect_status(79);
     }
 }
 
 #[test]
-fn a_lock_that_another_run_took_after_a_restart_is_lost_and_left_to_it() {
-    for way in WAYS {
+fn after_a_redis_restart_the_old_holder_exits_79_and_spares_the_new_one() {
+    for url_of in TRANSPORTS {
         let mut server = Server::start_on_port(&[]);
-        let url = way(&server);
+        let url = url_of(&server);
         let mut other = None;
-        let outcome = ended_after(&mut server, &url, "exit 0", |server| {
+        let outcome = finish_after(&mut server, &url, "exit 0", |server| {
             server.kill();
             server.start_again();
             other = Some((holding(server, &[]), server.redis.get(KEY)));
@@ -213,40 +213,40 @@ fn a_lock_that_another_run_took_after_a_restart_is_lost_and_left_to_it() {
 
 /// The release tries for two seconds to reach Redis.
 #[test]
-fn a_redis_that_comes_back_without_the_lock_just_after_the_jobs_end_is_asked() {
-    for way in WAYS {
-        // Where the machine is held up, Redis may be back too late: that proves nothing.
-        let judged = (0..10).find_map(|_| back_after_the_end(way));
-        judged.expect("a Redis that starts within half a second").any_output().expect_status(79);
+fn the_release_detects_the_loss_if_redis_restarts_just_after_the_job_exits() {
+    for url_of in TRANSPORTS {
+        // On a stalled machine Redis may restart too late. Such a trial proves nothing and is repeated.
+        let outcome = (0..10).find_map(|_| restart_after_job_exit(url_of));
+        outcome.expect("a Redis that starts within half a second").any_output().expect_status(79);
     }
 }
 
-/// Redis is gone when the job ends and back half a second later; `None` if that took it longer than a
+/// Redis is down when the job exits, and restarts half a second later. Returns `None` if it was not back within a
 /// second.
-fn back_after_the_end(way: fn(&Server) -> String) -> Option<Outcome> {
+fn restart_after_job_exit(url_of: fn(&Server) -> String) -> Option<Outcome> {
     let mut server = Server::start_on_port(&[]);
     let gate = Gate::new(&server);
     let script = format!("echo $$; {}", gate.wait());
-    let mut run = sh(&server, &["--ttl", "30m"], &script).env("REDLOCK_RUN_URL", way(&server)).spawn();
+    let mut run = sh(&server, &["--ttl", "30m"], &script).env("REDLOCK_RUN_URL", url_of(&server)).spawn();
     let job = run.job();
     server.kill();
     gate.open();
     wait_until("the job has ended", SOON, || job.is_dead());
     let ended = Instant::now();
-    stays("away", Duration::from_millis(500), || true);
+    stays("Redis is down", Duration::from_millis(500), || true);
     server.start_again();
     let in_time = ended.elapsed() < Duration::from_secs(1);
     let outcome = run.finish();
     in_time.then_some(outcome)
 }
 
-/// Servers and proxies close connections on which nothing moves.
+/// Servers and proxies close idle connections.
 #[test]
-fn a_lock_that_is_gone_is_lost_also_when_the_idle_connection_was_closed() {
-    for way in WAYS {
+fn a_loss_is_detected_even_after_redis_closed_the_idle_connection() {
+    for url_of in TRANSPORTS {
         let mut server = Server::start_on_port(&["--timeout", "1"]);
-        let url = way(&server);
-        let outcome = ended_after(&mut server, &url, "exit 0", |server| {
+        let url = url_of(&server);
+        let outcome = finish_after(&mut server, &url, "exit 0", |server| {
             wait_until("the connection is closed", SOON, || {
                 let clients: String = server.redis.query(&["CLIENT", "LIST"]);
                 clients.lines().count() == 1
@@ -257,12 +257,12 @@ fn a_lock_that_is_gone_is_lost_also_when_the_idle_connection_was_closed() {
     }
 }
 
-/// Under `--on-lost warn` the job runs to its own end after a definite loss.
-fn warned(script_end: &str, status: i32) {
+/// Asserts that with `--on-lost warn` a lost lock causes one warning, and that the job runs to completion.
+fn assert_only_warns(script_end: &str, status: i32) {
     let server = Server::start();
     let gate = Gate::new(&server);
     let script = format!("trap 'echo term' TERM; echo $$; {}; {script_end}", gate.wait());
-    let mut run = started(&server, &["--on-lost", "warn"], &script);
+    let mut run = start_job(&server, &["--on-lost", "warn"], &script);
     server.redis.tell(&["SET", KEY, "foreign"]);
     run.wait_for_stderr("lost lock 'job'");
     gate.open();
@@ -275,13 +275,13 @@ fn warned(script_end: &str, status: i32) {
 }
 
 #[test]
-fn with_on_lost_warn_a_job_that_succeeds_gives_79() {
-    warned("exit 0", 79);
+fn with_on_lost_warn_the_run_exits_79_if_the_job_succeeds() {
+    assert_only_warns("exit 0", 79);
 }
 
 #[test]
 fn with_on_lost_warn_a_job_that_fails_keeps_its_status() {
-    warned("exit 4", 4);
+    assert_only_warns("exit 4", 4);
 }
 
 #[test]
@@ -293,17 +293,17 @@ fn with_on_lost_warn_an_outage_longer_than_the_lease_stops_nothing() {
     let job = run.job();
     server.kill();
     run.wait_for_stderr("job");
-    // A second lease's length on purpose: nothing must happen in it.
-    stays("the job lives", Duration::from_secs(2), || !job.is_dead());
+    // Watch for longer than the lease: there is no event to wait for.
+    stays("the job keeps running", Duration::from_secs(2), || !job.is_dead());
     gate.open();
     let outcome = run.finish();
     outcome.check(outcome.stdout_text().lines().count() == 1, "no TERM");
     outcome.any_output().expect_status(79);
 }
 
-/// The job goes on, so its lock is worth saving for as long as the key is there.
+/// The job keeps running, so renewals are worth trying until the key expires.
 #[test]
-fn with_on_lost_warn_the_lock_is_renewed_also_after_the_moment_of_a_term() {
+fn with_on_lost_warn_renewals_continue_after_term_would_be_due() {
     let server = Server::start();
     let (gate, proxy) = (Gate::new(&server), Proxy::on_socket(&server));
     let script = format!("trap 'echo term' TERM; echo $$; {}", gate.wait());
@@ -311,10 +311,10 @@ fn with_on_lost_warn_the_lock_is_renewed_also_after_the_moment_of_a_term() {
     let mut run = sh(&server, &options, &script).env("REDLOCK_RUN_URL", proxy.url()).spawn();
     run.job();
     proxy.set(Mode::BlackHole);
-    // TERM would come (102 + 250 + 5000) ms before the end.
-    let left = (end_of_lease(&server) - Duration::from_millis(5352)).duration_since(SystemTime::now());
-    let left = left.unwrap_or_default() + Duration::from_millis(500);
-    stays("nothing is heard", left, || true);
+    // TERM would be due (102 + 250 + 5000) ms before the lease ends: drift, margin and grace period.
+    let outage = (end_of_lease(&server) - Duration::from_millis(5352)).duration_since(SystemTime::now());
+    let outage = outage.unwrap_or_default() + Duration::from_millis(500);
+    stays("Redis is unreachable", outage, || true);
     proxy.set(Mode::Delay(Duration::from_millis(20)));
     run.wait_for_stderr("renewed lock 'job' again");
     gate.open();
@@ -323,12 +323,11 @@ fn with_on_lost_warn_the_lock_is_renewed_also_after_the_moment_of_a_term() {
     outcome.any_output().expect_status(0);
 }
 
-/// hashicorp/consul#9788: the job went on for 90 s after others had the lock.
+/// hashicorp/consul#9788: a job keeps running for 90 s after another holder has acquired the lock.
 #[test]
-fn when_redis_stays_away_the_job_is_asked_while_the_lock_is_still_ours() {
+fn in_a_long_outage_the_job_gets_term_before_the_lock_expires() {
     let server = Server::start();
-    let script = "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
-    let mut run = sh(&server, &["--ttl", "6s"], script).spawn();
+    let mut run = sh(&server, &["--ttl", "6s"], ENDS_CLEANLY).spawn();
     run.job();
     server.pause();
     run.finish()
@@ -339,16 +338,16 @@ fn when_redis_stays_away_the_job_is_asked_while_the_lock_is_still_ours() {
         .stderr_contains(" while the lock is still ours")
         .expect_status(79);
     server.resume();
-    // Nothing that was sent meanwhile may bring it back.
+    // Renewals that were queued during the pause must not restore the lock.
     wait_until("the lock is gone", SOON, || !server.redis.exists(KEY));
 }
 
 #[test]
-fn a_wrapper_that_was_stopped_past_its_lease_ends_the_job_and_says_79() {
+fn a_wrapper_stopped_past_its_lease_exits_79() {
     let server = Server::start();
     let mut run = holding(&server, &["--ttl", "1s"]);
     run.signal(nix::sys::signal::Signal::SIGSTOP);
-    wait_until("the lease has run out", SOON, || !server.redis.exists(KEY));
+    wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
     run.signal(nix::sys::signal::Signal::SIGCONT);
     run.finish().any_output().expect_status(79);
 }

@@ -1,48 +1,48 @@
-//! A system that refuses: no descriptor, no memory, no room on the disk. One line with the next step, the
-//! documented status, nothing left in Redis, and no job without a lock that is kept.
+//! Running out of file descriptors, memory or disk space. The run prints a hint, exits with the documented status,
+//! leaves no lock in Redis, and never runs a job whose lock it cannot renew.
 
 use crate::support::jobs::KEY;
 use crate::support::wait::SOON;
 use crate::support::{Outcome, Run, Server, wait_until};
 
-/// A job under a limit of the shell's `ulimit`.
-fn limited(server: &Server, limit: &str, option: &str) -> Outcome {
+/// Runs a job that exits with 5, under `ulimit LIMIT`.
+fn run_with_ulimit(server: &Server, limit: &str, option: &str) -> Outcome {
     let line = format!("ulimit {limit}; exec redlock-run {option} --key {KEY} -w 200ms -- sh -c 'exit 5'");
     Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).finish()
 }
 
-/// Every number of descriptors, from too few to load the program to enough: it runs out at each place
-/// where one is opened.
+/// Tries every limit, from too few descriptors to load the program up to enough, so that each call that opens one fails
+/// in turn.
 #[test]
-fn a_run_out_of_descriptors_leaves_no_lock_and_says_how_to_get_more() {
+fn running_out_of_descriptors_prints_a_hint_and_leaves_no_lock() {
     let server = Server::start();
     for option in ["", "--no-guard"] {
         let mut refusals = 0;
         for limit in 4..20 {
-            let outcome = limited(&server, &format!("-n {limit}"), option);
+            let outcome = run_with_ulimit(&server, &format!("-n {limit}"), option);
             let (code, text) = (outcome.code(), outcome.stderr_text());
             let refused = matches!(code, Some(69 | 71)) && text.contains("too many open files");
-            outcome.check(refused || code == Some(5), "the job's status, or a refusal");
+            outcome.check(refused || code == Some(5), "the job's status, or 'too many open files'");
             outcome.check(
                 !refused || code == Some(69) || text.contains("\nredlock-run:   hint: raise"),
                 "a hint",
             );
             refusals += u32::from(refused);
-            outcome.check(!server.redis.exists(KEY), "no lock is left");
-            outcome.any_output().expect_status(code.expect("an exit"));
+            outcome.check(!server.redis.exists(KEY), "a free lock");
+            outcome.any_output().expect_status(code.expect("an exit status"));
         }
         assert!(refusals >= 3, "only {refusals} limits were too low");
     }
 }
 
-/// Less and less memory, in small steps below what is enough: it runs out at each place where some is got.
+/// Tries limits in small steps just below what a run needs, so that each allocation fails in turn.
 #[test]
-fn a_run_out_of_memory_says_so_or_dies_and_leaves_no_lock() {
+fn running_out_of_memory_never_panics_and_leaves_no_lock() {
     let server = Server::start();
     let run = |kilobytes: u32| {
-        let outcome = limited(&server, &format!("-v {kilobytes}"), "");
-        // Where redlock-run had to die with the lock, its guard gives it back.
-        wait_until("no lock is left", SOON, || !server.redis.exists(KEY));
+        let outcome = run_with_ulimit(&server, &format!("-v {kilobytes}"), "");
+        // If the wrapper died while it held the lock, the guard releases it.
+        wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
         outcome
     };
     let enough = (3..100).map(|megabytes| megabytes * 1000).find(|limit| run(*limit).code() == Some(5));
@@ -61,12 +61,11 @@ fn a_run_out_of_memory_says_so_or_dies_and_leaves_no_lock() {
     assert!(failures > 0, "no limit was too low");
 }
 
-/// `/dev/full`: what was asked for could not be said.
 #[test]
-fn output_that_finds_no_room_is_an_error() {
+fn writing_to_a_full_disk_exits_71() {
     let server = Server::start();
-    for asked in ["status job", "man", "completions bash", "--help"] {
-        let line = format!("exec redlock-run {asked} >/dev/full");
+    for args in ["status job", "man", "completions bash", "--help"] {
+        let line = format!("exec redlock-run {args} >/dev/full");
         let outcome = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).finish();
         let line = "redlock-run: cannot write to standard output: no space left on device\n";
         outcome.stderr_contains(line).stderr_contains("hint: free space").expect_status(71);

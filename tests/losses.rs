@@ -1,5 +1,5 @@
-//! A lock that is lost in any way before its job ends by itself with 0 gives 79. Trials at random moments,
-//! 10 of them, or `REDLOCK_TRIALS`.
+//! If the lock is lost in any way before the job exits with 0, the run exits with 79. Runs 10 trials with random
+//! timing, or `REDLOCK_TRIALS`.
 
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,8 +8,8 @@ use crate::support::jobs::{Gate, KEY, sh};
 use crate::support::rng::Rng;
 use crate::support::{Server, trials};
 
-/// Side by side: a trial mostly waits.
-const AT_ONCE: usize = 5;
+/// Trials run in parallel because they mostly wait.
+const WORKERS: usize = 5;
 
 #[derive(Clone, Copy, Debug)]
 enum Loss {
@@ -17,36 +17,37 @@ enum Loss {
     Taken,
     /// The key holds something that is not a lock.
     OtherType,
-    /// Redis was restarted without its data, which took as long as this.
+    /// Redis restarts without its data, this long after the job was allowed to exit.
     Restarted(Duration),
 }
 
-/// When every connection is cut besides.
+/// When the trial also closes all connections to Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cut {
     Never,
     WithTheLoss,
-    /// So long after the job was allowed to end. The release may be on its way by then, and whether it was
-    /// carried out cannot be known: 0 is allowed.
+    /// This long after the job was allowed to exit. The release may be in flight by then, and the run cannot know
+    /// whether Redis executed it, so status 0 is allowed.
     AfterTheEnd(Duration),
 }
 
 #[test]
-fn a_lock_that_was_lost_before_the_job_ended_with_0_is_always_79() {
+fn the_run_exits_79_if_the_lock_was_lost_before_the_job_succeeded() {
     let trials = trials(10) as usize;
     let seed = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").subsec_nanos().into();
     println!("seed {seed}");
-    let unsure: usize = thread::scope(|scope| {
-        let share =
-            |first| (first..trials).step_by(AT_ONCE).filter(|number| !is_told(seed, *number as u64)).count();
-        let workers: Vec<_> = (0..AT_ONCE).map(|first| scope.spawn(move || share(first))).collect();
+    let ambiguous: usize = thread::scope(|scope| {
+        let count_ambiguous = |first| {
+            (first..trials).step_by(WORKERS).filter(|number| !loss_is_reported(seed, *number as u64)).count()
+        };
+        let workers: Vec<_> = (0..WORKERS).map(|first| scope.spawn(move || count_ambiguous(first))).collect();
         workers.into_iter().map(|worker| worker.join().expect("79 in each trial")).sum()
     });
-    println!("79 in {} trials; 0 in {unsure} more with a cut after the job's end", trials - unsure);
+    println!("79 in {} trials; 0 in {ambiguous} more with a cut after the job's end", trials - ambiguous);
 }
 
-/// One trial; false where nobody could know.
-fn is_told(seed: u64, number: u64) -> bool {
+/// Runs one trial. Returns false if the run exited with 0 and [`Cut::AfterTheEnd`] allows that.
+fn loss_is_reported(seed: u64, number: u64) -> bool {
     let mut rng = Rng::new(seed, number);
     let millis = Duration::from_millis;
     let loss = match rng.number(0..4) {
@@ -80,11 +81,11 @@ fn is_told(seed: u64, number: u64) -> bool {
     if cut == Cut::WithTheLoss {
         cut_all(&server);
     }
-    // The moments are what is random.
+    // Sleep to randomise the timing.
     thread::sleep(rng.length(Duration::ZERO..millis(400)));
     gate.open();
-    if let Loss::Restarted(away) = loss {
-        thread::sleep(away);
+    if let Loss::Restarted(downtime) = loss {
+        thread::sleep(downtime);
         server.start_again();
     }
     if let Cut::AfterTheEnd(after) = cut {
@@ -92,8 +93,8 @@ fn is_told(seed: u64, number: u64) -> bool {
         cut_all(&server);
     }
     let outcome = run.finish();
-    let shown = format!("79 under seed {seed} in trial {number}: {loss:?}, cut {cut:?}, TCP {over_tcp}");
-    let unsure = outcome.code() == Some(0) && matches!(cut, Cut::AfterTheEnd(_));
-    outcome.check(unsure || outcome.code() == Some(79), &shown);
-    !unsure
+    let expected = format!("79 under seed {seed} in trial {number}: {loss:?}, cut {cut:?}, TCP {over_tcp}");
+    let ambiguous = outcome.code() == Some(0) && matches!(cut, Cut::AfterTheEnd(_));
+    outcome.check(ambiguous || outcome.code() == Some(79), &expected);
+    !ambiguous
 }

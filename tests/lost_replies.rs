@@ -1,5 +1,5 @@
-//! Attempts whose outcome is unknown: what they may have taken is given back, and never mistaken for
-//! somebody else's.
+//! Attempts whose outcome is unknown: the run releases any lock that they may have acquired, and never mistakes it for
+//! another holder's.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::support::jobs::{KEY, sh};
 use crate::support::wait::SOON;
 use crate::support::{Mode, Proxy, Server, wait_until};
 
-/// simstudioai/sim#6864: the request was carried out, its reply never came.
+/// simstudioai/sim#6864: Redis executes the request, but the reply never arrives.
 #[test]
 fn a_lock_whose_reply_was_lost_is_given_back() {
     let server = Server::start();
@@ -23,7 +23,7 @@ fn a_lock_whose_reply_was_lost_is_given_back() {
 }
 
 #[test]
-fn a_lock_that_a_stopped_redis_grants_later_is_given_back() {
+fn a_lock_that_a_paused_redis_grants_after_the_timeout_is_released() {
     let server = Server::start();
     server.pause();
     sh(&server, &["-n", "--command-timeout", "1s", "--ttl", "60s"], "echo ran")
@@ -31,13 +31,13 @@ fn a_lock_that_a_stopped_redis_grants_later_is_given_back() {
         .stderr_contains("redlock-run: ")
         .expect_status(69);
     server.resume();
-    // The attempt and its clean-up lie in the server's sockets.
-    wait_until("both have run", SOON, || server.redis.calls("eval") >= 2);
+    // The attempt and its clean-up are queued in the server's sockets.
+    wait_until("Redis has executed both", SOON, || server.redis.calls("eval") >= 2);
     assert!(!server.redis.exists(KEY));
 }
 
 #[test]
-fn after_a_lost_reply_the_next_attempt_has_a_new_token_and_wins() {
+fn after_a_lost_reply_the_next_attempt_succeeds_with_a_new_token() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     proxy.set(Mode::SwallowReplies);
@@ -55,15 +55,15 @@ fn after_a_lost_reply_the_next_attempt_has_a_new_token_and_wins() {
 }
 
 #[test]
-fn an_own_attempt_that_arrives_late_is_never_mistaken_for_another_holder() {
+fn a_run_does_not_mistake_its_own_delayed_attempt_for_another_holder() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     proxy.set(Mode::BlackHole);
     let options = ["-w", "30s", "--command-timeout", "300ms", "--ttl", "60s"];
     let run = sh(&server, &options, "echo ran").env("REDLOCK_RUN_URL", proxy.url());
     let mut run = run.spawn();
-    wait_until("several attempts are on their way", SOON, || proxy.seen().connections >= 4);
-    // All arrive now, clean-ups perhaps before what they clean up.
+    wait_until("several attempts are in flight", SOON, || proxy.seen().connections >= 4);
+    // All requests arrive now. A clean-up may overtake its attempt.
     proxy.set(Mode::Pass);
     run.finish().any_output().within(Duration::from_secs(25)).expect_status(0);
     assert_eq!(run.stdout_so_far(), "ran\n");

@@ -15,9 +15,9 @@ fn status(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, ["status"].iter().chain(args)).finish()
 }
 
-/// One failed run of a job that runs every five minutes is no reason to wake anybody.
+/// A single failure of a job that runs every five minutes should not raise an alert.
 #[test]
-fn max_age_asks_for_the_last_success() {
+fn max_age_applies_to_the_last_successful_run() {
     let server = Server::start();
     let age = |age: &str| status(&server, &["--max-age", age, KEY]);
     age("25h").stdout("job: no success is known\n").expect_status(1);
@@ -33,9 +33,9 @@ fn max_age_asks_for_the_last_success() {
     age("1ms").stdout_contains("ago, the limit is 1ms; last run exit 3, today ").expect_status(1);
 }
 
-/// A job that hangs looked like one that had not been started.
+/// Otherwise a hung job would look like one that never started.
 #[test]
-fn monitoring_hears_of_a_run_that_goes_on() {
+fn max_age_reports_a_run_that_is_still_in_progress() {
     let server = Server::start();
     sh(&server, &[], "true").finish().expect_status(0);
     let run = holding(&server, &[]);
@@ -46,7 +46,7 @@ fn monitoring_hears_of_a_run_that_goes_on() {
 }
 
 #[test]
-fn of_all_locks_those_are_told_whose_last_run_failed() {
+fn failed_lists_the_locks_whose_last_run_failed() {
     let server = Server::start();
     let run = |key: &str, script: &str| Run::on(&server, ["--key", key, "sh", "-c", script]).finish();
     let failed = || status(&server, &["--failed", "--overdue"]);
@@ -55,8 +55,8 @@ fn of_all_locks_those_are_told_whose_last_run_failed() {
     run("bad", "exit 3").expect_status(3);
     run("worse", "kill -SEGV $$").any_output().expect_signal(SIGSEGV);
     let text = failed().stdout_text();
-    let begins: Vec<_> = text.lines().filter_map(|line| line.split(", today").next()).collect();
-    assert_eq!(begins, ["bad: last run exit 3", "worse: last run died of SIGSEGV"]);
+    let line_starts: Vec<_> = text.lines().filter_map(|line| line.split(", today").next()).collect();
+    assert_eq!(line_starts, ["bad: last run exit 3", "worse: last run died of SIGSEGV"]);
     failed().any_output().expect_status(1);
     status(&server, &["--failed", "good"]).expect_status(0);
     status(&server, &["--failed", "god"]).stdout("god: no run is known\n").expect_status(1);
@@ -67,7 +67,7 @@ fn of_all_locks_those_are_told_whose_last_run_failed() {
 
 /// A later success in another slot makes up for a failure.
 #[test]
-fn the_slots_of_a_lock_are_judged_as_one() {
+fn the_slots_of_a_lock_are_monitored_as_one_lock() {
     let server = Server::start();
     let run = |slot: &str, script: &str| sh(&server, &["--slots", "2"], script).env("REDLOCK_RUN_SLOT", slot);
     run("2", "exit 3").finish().expect_status(3);
@@ -78,12 +78,12 @@ fn the_slots_of_a_lock_are_judged_as_one() {
 }
 
 #[test]
-fn a_tick_is_overdue_when_no_host_has_begun_it_a_quarter_of_its_period_late() {
+fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
     let server = Server::start();
     let overdue = |args: &[&str]| status(&server, &[&["--overdue"], args].concat());
     overdue(&[KEY]).stdout("job: no --once-per run is known\n").expect_status(1);
     sh(&server, &["--once-per", "1h"], "exit 3").finish().expect_status(3);
-    // That run began when its mark says.
+    // Backdate the last run, so that only the tick record decides whether the job is overdue.
     let last = server.redis.get("job:last").expect("a record");
     let mut last: Value = serde_json::from_str(&last).expect("JSON");
     last["since"] = "2026-12-01T03:00:00.000Z".into();
@@ -100,7 +100,7 @@ fn a_tick_is_overdue_when_no_host_has_begun_it_a_quarter_of_its_period_late() {
     overdue(&[]).stdout_contains("; paused for ").expect_status(1);
     server.redis.tell(&["DEL", KEY]);
 
-    // Under way, unless it hangs.
+    // A running job is not overdue, unless it started so long ago that it seems to hang.
     let mut run = holding(&server, &["--ttl", "1h"]);
     overdue(&[]).expect_status(0);
     let mut value: Value = serde_json::from_str(&server.redis.get(KEY).expect("held")).expect("JSON");
@@ -111,19 +111,20 @@ fn a_tick_is_overdue_when_no_host_has_begun_it_a_quarter_of_its_period_late() {
     server.redis.tell(&["SET", KEY, &value.to_string(), "KEEPTTL"]);
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
-    // It was run, though by hand and not for its tick.
+    // A manual run without --once-per counts too.
     overdue(&[]).expect_status(0);
 }
 
 #[test]
-fn without_redis_monitoring_hears_of_that() {
+fn monitoring_options_exit_69_if_redis_is_unreachable() {
     for option in ["--failed", "--overdue", "--metrics", "--history"] {
         let run = Run::without_url(["status", option]).env("REDLOCK_RUN_URL", "unix:///no/such/socket");
         run.finish().stderr_contains("cannot reach Redis").expect_status(69);
     }
 }
 
-/// The name and the labels of each sample, once all lines are of the text format, with help and type in front of each name.
+/// Returns the name and the `lock` label of each sample. Asserts that `text` is in the Prometheus text format, and that
+/// each metric's samples follow its HELP line.
 #[track_caller]
 fn samples(text: &str) -> Vec<(String, String)> {
     let (mut samples, mut known) = (Vec::new(), BTreeSet::new());
@@ -131,7 +132,7 @@ fn samples(text: &str) -> Vec<(String, String)> {
     for line in text.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
             family = help.split(' ').next().expect("a name");
-            assert!(known.insert(family), "{family} stands in two places");
+            assert!(known.insert(family), "{family} is declared twice");
         } else if let Some(kind) = line.strip_prefix("# TYPE ") {
             assert_eq!(kind, format!("{family} gauge"));
         } else {
@@ -148,13 +149,13 @@ fn samples(text: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn metrics_are_what_prometheus_reads_whatever_the_keys_are() {
+fn metrics_are_valid_prometheus_text_for_any_key() {
     let server = Server::start();
     let keys = [&b"job"[..], b"\xff", b"\\xff", b"CORP\\job", b"a \"b\"", b"{lock=\"x\"}", "ä".as_bytes()];
     for key in keys {
         Run::on(&server, raw(&[b"--key", key, b"true"])).finish().expect_status(0);
     }
-    // No run has such a name, but a listing may find it.
+    // A run would reject this name, but a listing can still find it.
     server.redis.query::<()>(&[&b"SET"[..], b"two\nlines:fence", b"7"]);
     let _ = Run::on(&server, ["--key", "bad", "sh", "-c", "kill -SEGV $$"]).finish();
     let _holder = holding(&server, &[]);
@@ -164,19 +165,18 @@ fn metrics_are_what_prometheus_reads_whatever_the_keys_are() {
     let samples = samples(&text);
     let count =
         |name: &str| samples.iter().filter(|(found, _)| *found == format!("redlock_run_{name}")).count();
-    assert_eq!(samples.iter().collect::<BTreeSet<_>>().len(), samples.len(), "two are equal:\n{text}");
+    assert_eq!(samples.iter().collect::<BTreeSet<_>>().len(), samples.len(), "duplicate samples:\n{text}");
     assert_eq!((count("held"), count("held_since_timestamp_seconds")), (keys.len() + 2, 1), "{text}");
     assert_eq!((count("last_run_exit_status"), count("last_success_timestamp_seconds")), (8, 7), "{text}");
     for line in ["held{lock=\"job\"} 1", "held{lock=\"bad\"} 0", "last_run_exit_status{lock=\"bad\"} 139"] {
         assert!(text.lines().any(|found| found == format!("redlock_run_{line}")), "{line}:\n{text}");
     }
-    if let Some(promtool) = tools::find("metrics_are_what_prometheus_reads_whatever_the_keys_are", "promtool")
-    {
+    if let Some(promtool) = tools::find("metrics_are_valid_prometheus_text_for_any_key", "promtool") {
         let file = server.dir().join("metrics");
         fs::write(&file, &text).expect("a file");
         let mut check = Command::new(promtool);
         check.args(["check", "metrics"]).stdin(Stdio::from(fs::File::open(&file).expect("the file")));
-        let output = check.output().expect("an answer");
+        let output = check.output().expect("promtool runs");
         assert!(output.status.success() && output.stderr.is_empty(), "{output:?}\n{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! Runs inside a run of the same key: they share the lock, and each ends its own hold alone.
+//! Nested runs with the same key share the lock, and each releases only its own hold.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::support::rng::Rng;
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Proxy, Server, wait_until};
 
-/// A run of the same key, as a job would write it.
+/// The shell command for an inner run with the same key.
 fn inner(options: &str, script: &str) -> String {
     format!("redlock-run --key {KEY} {options} -c \"{script}\"")
 }
@@ -27,25 +27,30 @@ fn holders(server: &Server) -> usize {
 }
 
 #[test]
-fn runs_three_deep_share_the_lock_and_its_fencing_token() {
+fn three_nested_runs_share_the_lock_and_its_fencing_token() {
     let server = Server::start();
-    let say = "echo $REDLOCK_RUN_FENCING_TOKEN";
-    let script = format!("{say}; redlock-run -n -k {KEY} -c '{say}; redlock-run -n -k {KEY} -c \"{say}\"'");
+    let print_token = "echo $REDLOCK_RUN_FENCING_TOKEN";
+    let script = format!(
+        "{print_token}; redlock-run -n -k {KEY} -c '{print_token}; redlock-run -n -k {KEY} -c \"{print_token}\"'"
+    );
     let outcome = sh(&server, &[], &script).finish();
     let text = outcome.stdout_text();
-    let said: Vec<&str> = text.lines().collect();
-    outcome.check(said.len() == 3 && said.iter().all(|token| *token == said[0]), "one token, three times");
+    let tokens: Vec<&str> = text.lines().collect();
+    outcome
+        .check(tokens.len() == 3 && tokens.iter().all(|token| *token == tokens[0]), "one token, three times");
     outcome.any_output().expect_status(0);
     assert!(!server.redis.exists(KEY));
 }
 
 #[test]
-fn runs_side_by_side_share_the_lock_and_the_last_to_leave_frees_it() {
+fn parallel_inner_runs_share_the_lock_and_release_only_their_own_holds() {
     let server = Server::start();
     let gate = Gate::new(&server);
-    let one = inner("-n", &gate.wait());
-    let mut run = sh(&server, &[], &format!("{one} & {one} & {one} & wait; echo $$; exec sleep 600")).spawn();
-    wait_until("all of them hold it", SOON, || holders(&server) == 4);
+    let inner_run = inner("-n", &gate.wait());
+    let mut run =
+        sh(&server, &[], &format!("{inner_run} & {inner_run} & {inner_run} & wait; echo $$; exec sleep 600"))
+            .spawn();
+    wait_until("all four runs hold the lock", SOON, || holders(&server) == 4);
     sh(&server, &["-n", "-q"], "true").finish().expect_status(75);
     gate.open();
     run.job();
@@ -53,7 +58,7 @@ fn runs_side_by_side_share_the_lock_and_the_last_to_leave_frees_it() {
 }
 
 #[test]
-fn a_run_that_outlives_the_one_around_it_keeps_the_lock() {
+fn an_inner_run_that_outlives_the_outer_run_keeps_the_lock() {
     let server = Server::start();
     let gate = Gate::new(&server);
     let script = format!("{} & while [ ! -e joined ]; do sleep 0.02; done", {
@@ -61,7 +66,7 @@ fn a_run_that_outlives_the_one_around_it_keeps_the_lock() {
     });
     let mut outer = sh(&server, &["--ttl", "2s"], &script).in_dir(server.dir()).spawn();
     outer.finish().expect_status(0);
-    // Longer than the lease: the one that is left extends it alone.
+    // Longer than the lease, so the inner run has to renew it.
     stays("held", Duration::from_secs(3), || holders(&server) == 1);
     let mut waiter = sh(&server, &["-q"], "echo mine").spawn();
     gate.open();
@@ -70,7 +75,7 @@ fn a_run_that_outlives_the_one_around_it_keeps_the_lock() {
 }
 
 #[test]
-fn a_shorter_lease_inside_does_not_shorten_the_one_around_it() {
+fn a_shorter_inner_lease_does_not_shorten_the_outer_lease() {
     let server = Server::start();
     let script = format!("{}; echo $$; exec sleep 600", inner("--ttl 1s", "sleep 1.5"));
     let mut run = sh(&server, &["--ttl", "60s"], &script).spawn();
@@ -79,34 +84,35 @@ fn a_shorter_lease_inside_does_not_shorten_the_one_around_it() {
 }
 
 #[test]
-fn a_longer_lease_inside_lengthens_it_for_both() {
+fn a_longer_inner_lease_extends_the_shared_lock() {
     let server = Server::start();
     let _outer = sh(&server, &["--ttl", "10s"], &inner("--ttl 60s", SLEEPS)).spawn();
-    wait_until("both hold it", SOON, || holders(&server) == 2);
+    wait_until("both runs hold the lock", SOON, || holders(&server) == 2);
     assert!(server.redis.pttl(KEY) > 30_000);
 }
 
-/// Its guard ends its job; its token stays, and costs the next holder no more than one lease.
+/// The inner run's guard ends its job. If its token stays in the lock, that delays the next holder by one lease at
+/// most.
 #[test]
-fn a_run_inside_that_is_killed_leaves_the_one_around_it_alone() {
+fn killing_an_inner_run_does_not_affect_the_outer_run() {
     let server = Server::start();
     let script =
         format!("{} & echo $!; wait $!; echo killed; exec sleep 600", inner("--ttl 2s", "sleep 600"));
     let mut outer = sh(&server, &["--ttl", "4s"], &script).spawn();
     let killed = outer.job();
-    wait_until("both hold it", SOON, || holders(&server) == 2);
+    wait_until("both runs hold the lock", SOON, || holders(&server) == 2);
     killed.signal(nix::sys::signal::Signal::SIGKILL);
     outer.wait_for_stdout("killed\n");
     // Longer than both leases.
     stays("held", Duration::from_secs(5), || server.redis.exists(KEY) && !outer.wrapper().is_dead());
     outer.signal(nix::sys::signal::Signal::SIGTERM);
     outer.finish().any_output().expect_signal(nix::sys::signal::Signal::SIGTERM);
-    wait_until("the lease of the killed one is over", SOON, || !server.redis.exists(KEY));
+    wait_until("the killed run's lease is over", SOON, || !server.redis.exists(KEY));
 }
 
-/// Whatever reply is lost, it is asked again, and nothing is counted twice.
+/// A request whose reply is lost is retried, and the retry does not add or remove a second hold.
 #[test]
-fn a_lost_reply_at_any_step_of_the_run_inside_harms_neither() {
+fn an_inner_run_survives_lost_replies_to_join_renew_and_release() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let gate = Gate::new(&server);
@@ -120,42 +126,42 @@ fn a_lost_reply_at_any_step_of_the_run_inside_harms_neither() {
     proxy.set(Mode::Pass);
     outer.wait_for_stdout("in\n");
     assert_eq!(holders(&server), 2);
-    // Extending: more than one renewal is due in this time, less than the lease.
+    // Renewing: 2 s is longer than the renewal interval and shorter than the lease.
     proxy.set(Mode::SwallowReplies);
-    stays("both hold it", Duration::from_secs(2), || holders(&server) == 2);
+    stays("both runs hold the lock", Duration::from_secs(2), || holders(&server) == 2);
     proxy.set(Mode::Pass);
-    stays("both hold it", Duration::from_secs(4), || holders(&server) == 2);
+    stays("both runs hold the lock", Duration::from_secs(4), || holders(&server) == 2);
     // Releasing.
     proxy.set(Mode::SwallowReplies);
     gate.open();
-    wait_until("the one inside has left", SOON, || holders(&server) == 1);
+    wait_until("the inner run has released its hold", SOON, || holders(&server) == 1);
     proxy.set(Mode::Pass);
     outer.wait_for_stdout("in\n0\n");
     assert_eq!(holders(&server), 1);
 }
 
 #[test]
-fn a_lock_of_another_database_or_server_is_another_lock() {
+fn the_same_key_in_another_database_or_server_is_a_separate_lock() {
     let (server, other) = (Server::start(), Server::start());
     for url in [format!("{}?db=3", server.url()), other.url()] {
-        let seen = format!("redlock-run --url {url} -n -k {KEY} -c 'echo $REDLOCK_RUN_FENCING_TOKEN'");
-        let script = format!("echo $REDLOCK_RUN_FENCING_TOKEN; {seen}");
+        let inner_run = format!("redlock-run --url {url} -n -k {KEY} -c 'echo $REDLOCK_RUN_FENCING_TOKEN'");
+        let script = format!("echo $REDLOCK_RUN_FENCING_TOKEN; {inner_run}");
         let outcome = sh(&server, &[], &script).finish();
         let text = outcome.stdout_text();
-        let said: Vec<&str> = text.lines().collect();
-        outcome.check(said.len() == 2 && said[0] != said[1], "two locks, each with its own token");
+        let tokens: Vec<&str> = text.lines().collect();
+        outcome.check(tokens.len() == 2 && tokens[0] != tokens[1], "two locks, each with its own token");
         outcome.any_output().expect_status(0);
-        // Held by somebody else there, it is not joined.
-        let there = if url == other.url() { &other } else { &server };
+        // If that lock has another holder, the inner run does not join it.
+        let inner_server = if url == other.url() { &other } else { &server };
         let db = if url == other.url() { "0" } else { "3" };
         let set = format!("redis.call('SELECT', '{db}') return redis.call('SET', 'job', 'x', 'PX', 60000)");
-        there.redis.tell(&["EVAL", &set, "0"]);
-        sh(&server, &[], &seen).finish().any_output().expect_status(75);
+        inner_server.redis.tell(&["EVAL", &set, "0"]);
+        sh(&server, &[], &inner_run).finish().any_output().expect_status(75);
     }
 }
 
 #[test]
-fn a_token_whose_hold_is_over_joins_nothing() {
+fn the_token_of_a_finished_run_cannot_join_a_lock() {
     let server = Server::start();
     let outcome = sh(&server, &[], "echo $REDLOCK_RUN_HELD").finish();
     let stale = outcome.stdout_text().trim().to_owned();
@@ -167,7 +173,7 @@ fn a_token_whose_hold_is_over_joins_nothing() {
 }
 
 #[test]
-fn a_run_inside_that_cannot_know_it_says_so_and_never_waits_for_its_own_caller() {
+fn an_inner_run_with_a_cleared_environment_exits_78_instead_of_deadlocking() {
     let server = Server::start();
     let script = format!("env -i \"PATH=$PATH\" redlock-run --url {} --key {KEY} true", server.url());
     let outcome = sh(&server, &[], &script).finish().within(Duration::from_secs(10));
@@ -177,9 +183,9 @@ fn a_run_inside_that_cannot_know_it_says_so_and_never_waits_for_its_own_caller()
         .expect_status(78);
 }
 
-/// Another container may have the same host name and the same pid: its run is not the one that started us.
+/// A run in another container may have the same host name and pid as the outer run, which holds a different lock.
 #[test]
-fn a_holder_with_the_pid_of_an_ancestor_that_holds_another_lock_is_a_stranger() {
+fn an_unrelated_holder_with_an_ancestors_pid_is_not_taken_for_an_outer_run() {
     let server = Server::start();
     let gate = Gate::new(&server);
     std::fs::write(server.dir().join("key"), "another").expect("a file");
@@ -192,7 +198,7 @@ fn a_holder_with_the_pid_of_an_ancestor_that_holds_another_lock_is_a_stranger() 
     run.finish().stdout("75\n").stderr_contains("held by").expect_status(0);
 }
 
-/// What the lock looks like to the model: nobody, a stranger, or runs.
+/// The model of the lock: free, held by another tool, or held by a set of tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Lock {
     Free,
@@ -200,12 +206,12 @@ enum Lock {
     Held(BTreeSet<String>),
 }
 
-/// Random steps on a real Redis, each compared with a model that is a set. Any step may be repeated, as
-/// after a lost reply.
+/// Sends random requests to a real Redis and compares each reply with the model. A request may be repeated, as after a
+/// lost reply.
 #[test]
-fn twenty_thousand_random_steps_do_what_a_set_of_tokens_would() {
+fn twenty_thousand_random_steps_match_a_model_of_the_lock() {
     let server = Server::start();
-    let address = Address::parse(&server.url()).expect("the server's own");
+    let address = Address::parse(&server.url()).expect("a valid URL");
     let timeouts = Timeouts { connect: Duration::from_secs(10), command: Duration::from_secs(10) };
     let mut nodes = Nodes::new(vec![Access::plain(address)], timeouts);
     let (key, ttl) = (Key::new(KEY.into()).expect("a key"), Duration::from_secs(600));
@@ -214,10 +220,10 @@ fn twenty_thousand_random_steps_do_what_a_set_of_tokens_would() {
     let mut tokens: Vec<Token> = vec![Token::random()];
     let mut lock = Lock::Free;
     for step in 0..20_000 {
-        let known = rng.one_of(&tokens);
-        let holds = matches!(&lock, Lock::Held(holders) if holders.contains(&known.to_string()));
+        let known_token = rng.one_of(&tokens);
+        let holds = matches!(&lock, Lock::Held(holders) if holders.contains(&known_token.to_string()));
         match rng.number(0..100) {
-            // A new run, inside of up to three others that may be over by now.
+            // A new run, nested in up to three others that may have ended already.
             0..45 => {
                 let value =
                     Holder::new("u", "h", 1, "p", Some("\"} note")).new_attempt(std::time::SystemTime::now());
@@ -237,8 +243,8 @@ fn twenty_thousand_random_steps_do_what_a_set_of_tokens_would() {
                     once_per: None,
                     newest: None,
                 };
-                let granted = ask(&mut nodes, request);
-                let shown = format!("seed {seed}, step {step}: {granted:?} of {lock:?}");
+                let granted = send(&mut nodes, request);
+                let context = format!("seed {seed}, step {step}: {granted:?} of {lock:?}");
                 match (granted, &mut lock) {
                     (Grant::Taken { .. }, Lock::Free) => lock = Lock::Held([token.to_string()].into()),
                     (Grant::Joined(_), Lock::Held(holders)) if joins => {
@@ -246,23 +252,24 @@ fn twenty_thousand_random_steps_do_what_a_set_of_tokens_would() {
                     }
                     (Grant::Busy(_), Lock::Held(_)) if !joins => {}
                     (Grant::Busy(_), Lock::Foreign) => {}
-                    _ => panic!("{shown}"),
+                    _ => panic!("{context}"),
                 }
                 tokens.push(token);
             }
             45..60 => {
-                let request = Extend { key: &key, token: known, ttl, outer_runs: &OuterRuns::default() };
-                assert_eq!(ask(&mut nodes, request) == Ownership::Ours, holds, "{step}: {lock:?}");
+                let request =
+                    Extend { key: &key, token: known_token, ttl, outer_runs: &OuterRuns::default() };
+                assert_eq!(send(&mut nodes, request) == Ownership::Ours, holds, "{step}: {lock:?}");
             }
             60..95 => {
                 let undoes = rng.chance(20);
                 assert_eq!(
-                    ask(&mut nodes, Release { key: &key, token: known, undoes, records: None }),
+                    send(&mut nodes, Release { key: &key, token: known_token, undoes, records: None }),
                     holds,
                     "{lock:?}"
                 );
                 if let Lock::Held(holders) = &mut lock {
-                    holders.remove(&known.to_string());
+                    holders.remove(&known_token.to_string());
                     if holders.is_empty() {
                         lock = Lock::Free;
                     }
@@ -278,18 +285,18 @@ fn twenty_thousand_random_steps_do_what_a_set_of_tokens_would() {
             }
         }
         if step % 20 == 0 {
-            assert_eq!(seen(&server), lock, "seed {seed}, step {step}");
+            assert_eq!(read_lock(&server), lock, "seed {seed}, step {step}");
             tokens.drain(..tokens.len().saturating_sub(12));
         }
     }
 }
 
-fn ask<R: Request>(nodes: &mut Nodes, request: R) -> R::Reply {
-    let answer = nodes.ask_one(0, request, BootTime::NEVER, &mut Never).expect("nobody interrupts");
-    answer.expect("a healthy server")
+fn send<R: Request>(nodes: &mut Nodes, request: R) -> R::Reply {
+    let reply = nodes.ask_one(0, request, BootTime::NEVER, &mut Never).expect("no interruption");
+    reply.expect("a healthy server")
 }
 
-fn seen(server: &Server) -> Lock {
+fn read_lock(server: &Server) -> Lock {
     let Some(value) = server.redis.get(KEY) else { return Lock::Free };
     let Ok(value) = serde_json::from_str::<serde_json::Value>(&value) else { return Lock::Foreign };
     match value["token"].as_str() {

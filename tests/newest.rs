@@ -12,22 +12,22 @@ use crate::support::rng::Rng;
 use crate::support::wait::SOON;
 use crate::support::{Run, Running, Server, side_by_side, trials, wait_until};
 
-/// Deploys `number` on these servers: writes it down when it starts.
+/// Starts a deployment whose job appends `number` to the file `live`.
 fn deploy(urls: &str, dir: &Path, options: &[&str], number: u64) -> Running {
     let job = format!("echo {number} >>live; sleep 0.03");
     let args = [&["-q", "--ttl", "5s", "--key", KEY], options, &["--", "sh", "-c", &job]].concat();
     Run::without_url(args).env("REDLOCK_RUN_URL", urls).in_dir(dir).spawn()
 }
 
-/// What was started, in order.
+/// The numbers of the deployments that started, in order.
 fn started(dir: &Path) -> Vec<u64> {
     let live = fs::read_to_string(dir.join("live")).unwrap_or_default();
     live.lines().map(|line| line.parse().expect("a number")).collect()
 }
 
-/// Five deployments that are asked for at about the same time, in any order, with some killed. Says whether an older one has
-/// followed a newer one, and whether the newest of those that were left alone was left out.
-fn burst(trial: u32, nodes: usize, ordered: bool) -> bool {
+/// Starts five deployments at about the same time, in random order, and kills some. Returns true if an older one ran
+/// after a newer one, or if the last one to run is older than one that was not killed.
+fn burst_breaks_order(trial: u32, nodes: usize, use_newest: bool) -> bool {
     let mut rng = Rng::new(3, trial.into());
     let servers: Vec<_> = (0..nodes).map(|_| Server::start()).collect();
     let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
@@ -38,7 +38,7 @@ fn burst(trial: u32, nodes: usize, ordered: bool) -> bool {
         let next = rng.number(0..numbers.len() as u64);
         let number = numbers.remove(usize::try_from(next).expect("a small number"));
         let text = number.to_string();
-        let options = if ordered { &["--newest", &text][..] } else { &[] };
+        let options = if use_newest { &["--newest", &text][..] } else { &[] };
         runs.push((number, rng.chance(20), deploy(&urls, dir, options, number)));
         sleep(rng.length(Duration::ZERO..Duration::from_millis(30)));
     }
@@ -58,24 +58,24 @@ fn burst(trial: u32, nodes: usize, ordered: bool) -> bool {
 #[test]
 fn an_older_run_never_follows_a_newer_one() {
     side_by_side(trials(6), |trial| {
-        assert!(!burst(trial, if trial % 2 == 0 { 1 } else { 3 }, true), "trial {trial}");
+        assert!(!burst_breaks_order(trial, if trial % 2 == 0 { 1 } else { 3 }, true), "trial {trial}");
     });
 }
 
-/// So the test above can fail.
+/// Shows that the test above can fail.
 #[test]
-fn without_the_option_the_last_one_to_start_is_anyone() {
-    assert!((0..40).any(|trial| burst(trial, 1, false)));
+fn without_newest_runs_can_start_out_of_order() {
+    assert!((0..40).any(|trial| burst_breaks_order(trial, 1, false)));
 }
 
 #[test]
-fn an_older_run_steps_aside_with_0_and_says_for_whom() {
+fn an_older_run_is_skipped_with_status_0_and_names_the_newer_one() {
     let server = Server::start();
     let run = |number: &str, options: &[&str]| {
         sh(&server, &[&["--newest", number], options].concat(), "echo ran").finish()
     };
     run("7", &[]).stdout("ran\n").expect_status(0);
-    // Tried again, it runs.
+    // A retry with the same number runs.
     run("7", &[]).stdout("ran\n").expect_status(0);
     let outcome = run("6", &["-E", "9"]);
     outcome
@@ -85,20 +85,20 @@ fn an_older_run_steps_aside_with_0_and_says_for_whom() {
         .expect_status(0);
     sh(&server, &[], "echo back").finish().stdout("back\n").expect_status(0);
     run("6", &["-q"]).expect_status(0);
-    // The number comes first, also while somebody has the lock.
+    // The number is checked first, so an older run is skipped even while the lock is held.
     let _holder = holding(&server, &[]);
     run("6", &["-n"]).any_output().expect_status(0);
     run("8", &["-n"]).any_output().expect_status(75);
-    // It has not started, and keeps nobody away.
+    // Run 8 never started, so its number is not recorded.
     assert!(server.redis.query::<String>(&["GET", "job:newest"]).starts_with("{\"newest\":7,"));
 }
 
 #[test]
-fn a_waiting_run_steps_aside_as_soon_as_a_newer_one_has_started() {
+fn of_two_waiters_the_newer_runs_and_the_older_exits_0() {
     let server = Server::start();
     let holder = holding(&server, &["--newest", "1"]);
     let mut older = sh(&server, &["--newest", "2"], "echo older").spawn();
-    wait_until("it waits", SOON, || server.waiters() == 1);
+    wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
     let mut newer = sh(&server, &["--newest", "3"], "echo newer").spawn();
     wait_until("both wait", SOON, || server.waiters() == 2);
     drop(holder);
@@ -106,13 +106,13 @@ fn a_waiting_run_steps_aside_as_soon_as_a_newer_one_has_started() {
     let older = older.finish();
     older.check(
         older.stdout_text().is_empty() || older.stdout_text() == "older\n",
-        "it ran before or not at all",
+        "the older job's output, or none",
     );
     older.any_output().expect_status(0);
 }
 
 #[test]
-fn a_run_inside_has_the_number_of_the_one_around_it() {
+fn an_inner_run_uses_the_number_of_the_outer_run() {
     let server = Server::start();
     let inner = "redlock-run --key job --newest 1 -- echo inner";
     sh(&server, &["--newest", "5"], inner).finish().stdout("inner\n").expect_status(0);
@@ -120,7 +120,7 @@ fn a_run_inside_has_the_number_of_the_one_around_it() {
 }
 
 #[test]
-fn wrong_numbers_and_combinations_are_refused() {
+fn invalid_numbers_and_option_combinations_are_rejected() {
     let server = Server::start();
     for number in ["", "1.5", "abc", "9007199254740992", "1 2"] {
         let outcome = sh(&server, &["--newest", number], "true").finish();

@@ -1,5 +1,5 @@
-//! Jobs and systems out of the ordinary: a shell that is killed, a job that makes its own session, threads that outlive
-//! the first, other users, no /proc, no /dev, a system call that is refused. The lock never goes before the job.
+//! Unusual jobs and systems: a killed shell, a job in its own session, threads that outlive the main thread, other
+//! users, no /proc, no /dev, a forbidden system call. The lock is never released before the job has ended.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -12,13 +12,13 @@ use crate::support::nest::make_accessible;
 use crate::support::wait::{SOON, stays};
 use crate::support::{Nest, Process, Proxy, Run, Running, Server, container, tools, trials, wait_until};
 
-/// A run of `script` in a mount namespace of its own, after `first` has changed something there.
-fn in_changed_mounts(server: &Server, first: &str, options: &str, script: &str) -> Run {
-    let line = format!("{first} && exec redlock-run --key {KEY} {options} -- sh -c '{script}'");
+/// A run of `script` in its own mount namespace, which the shell command `setup` changes first.
+fn in_changed_mounts(server: &Server, setup: &str, options: &str, script: &str) -> Run {
+    let line = format!("{setup} && exec redlock-run --key {KEY} {options} -- sh -c '{script}'");
     Run::of("unshare", ["--mount", "sh", "-c", &line]).env("REDLOCK_RUN_URL", server.url())
 }
 
-/// The out-of-memory killer takes the job's shell, and what the shell has started goes on.
+/// The OOM killer may kill the job's shell and leave its children running.
 #[test]
 fn when_the_jobs_shell_is_killed_its_children_end_before_the_lock_is_free() {
     let server = Server::start();
@@ -39,7 +39,7 @@ fn when_the_jobs_shell_is_killed_its_children_end_before_the_lock_is_free() {
     }
 }
 
-/// `setsid sleep 600`: without a terminal it was over at once, and the job went on without the lock.
+/// setsid(1) forks and exits at once if it leads a process group. Its command would then run without the lock.
 #[test]
 fn a_job_that_is_started_by_setsid_keeps_the_lock_and_gets_signals() {
     if nix::unistd::getpgrp().as_raw() == 0 {
@@ -59,10 +59,10 @@ fn a_job_that_is_started_by_setsid_keeps_the_lock_and_gets_signals() {
     assert!(job.is_dead() && !server.redis.exists(KEY));
 }
 
-/// Its first thread has ended, so that `/proc` shows it as a zombie; another one works on, in a session of its own.
+/// `/proc` shows such a process as a zombie, although another thread still runs. This one is also in its own session.
 #[test]
-fn a_process_whose_first_thread_has_ended_dies_with_the_lease() {
-    let test = "a_process_whose_first_thread_has_ended_dies_with_the_lease";
+fn a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost() {
+    let test = "a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost";
     let Some(python) = tools::python(test) else { return };
     let server = Server::start();
     let nest = Nest::new();
@@ -75,14 +75,14 @@ fn a_process_whose_first_thread_has_ended_dies_with_the_lease() {
                 threading.Thread(target=beat).start()\n\
                 ctypes.CDLL(None).pthread_exit(None)\n";
     nest.script("threads", code);
-    // The subshell ends, so that nobody of the job is its parent.
+    // The subshell exits, which makes the process an orphan.
     let script = format!("trap '' TERM; ({python} threads &); exec sleep 600");
     let mut run = sh(&server, &["--ttl", "2s"], &script).in_dir(nest.dir()).spawn();
-    wait_until("it is there", SOON, || nest.has("beats"));
+    wait_until("the second thread runs", SOON, || nest.has("beats"));
     server.redis.tell(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
     let beats = nest.read("beats");
-    stays("nothing works on", Duration::from_millis(300), || nest.read("beats") == beats);
+    stays("the thread has stopped writing", Duration::from_millis(300), || nest.read("beats") == beats);
 }
 
 #[test]
@@ -96,23 +96,24 @@ fn without_proc_nothing_is_started() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// Without /dev there is nothing to open on the closed ones. A message must not go into the connection to Redis.
+/// Without /dev, the closed descriptors cannot be opened on /dev/null. If the Redis connection got one of their
+/// numbers, messages would be written to it.
 #[test]
-fn with_standard_descriptors_closed_nothing_of_ours_takes_their_places() {
-    if !container::possible("with_standard_descriptors_closed_nothing_of_ours_takes_their_places") {
+fn with_standard_descriptors_closed_no_message_is_written_to_redis() {
+    if !container::possible("with_standard_descriptors_closed_no_message_is_written_to_redis") {
         return;
     }
     let server = Server::start();
-    let first = "mount -t tmpfs none /dev && exec 0<&- 1>&- 2>&-";
+    let setup = "mount -t tmpfs none /dev && exec 0<&- 1>&- 2>&-";
     let proxy = Proxy::on_socket(&server);
-    let run = in_changed_mounts(&server, first, "-v", "exit 5").env("REDLOCK_RUN_URL", proxy.url());
+    let run = in_changed_mounts(&server, setup, "-v", "exit 5").env("REDLOCK_RUN_URL", proxy.url());
     run.finish().expect_status(5);
     let sent = String::from_utf8_lossy(&proxy.seen().requests).into_owned();
     assert!(sent.contains("EVAL") && !sent.contains("redlock-run: "), "{sent}");
 }
 
-/// A server and a nest that every user can use; to make them, and to become another user, takes root.
-fn for_every_user(test: &str) -> Option<(Server, Nest)> {
+/// A server and a directory that every user can access. Returns `None` without root, which switching users requires.
+fn set_up_for_all_users(test: &str) -> Option<(Server, Nest)> {
     let (server, nest) = tools::root(test).then(|| (Server::start(), Nest::new()))?;
     for path in [server.dir(), nest.dir()] {
         make_accessible(path, 0o755);
@@ -121,11 +122,11 @@ fn for_every_user(test: &str) -> Option<(Server, Nest)> {
     Some((server, nest))
 }
 
-/// A job that `sudo` has started belongs to another user, whom we may not signal.
+/// A job started through `sudo` belongs to another user, so redlock-run may not signal it.
 #[test]
-fn a_job_of_another_user_that_cannot_be_stopped_is_told_as_that() {
-    let test = "a_job_of_another_user_that_cannot_be_stopped_is_told_as_that";
-    let Some((server, nest)) = for_every_user(test) else { return };
+fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
+    let test = "a_job_that_cannot_be_signalled_is_reported_as_another_users";
+    let Some((server, nest)) = set_up_for_all_users(test) else { return };
     let sudo = nest.dir().join("sudo");
     fs::copy("/usr/bin/setpriv", &sudo).expect("a copy");
     make_accessible(&sudo, 0o4755);
@@ -140,15 +141,16 @@ fn a_job_of_another_user_that_cannot_be_stopped_is_told_as_that() {
     outcome.stderr_contains("runs as another user").stderr_contains("hint: ").any_output().expect_status(79);
 }
 
-/// The keeper's thread cannot start while the job has used up the limit of processes.
+/// The renewer thread cannot start while the job has exhausted the process limit.
 #[test]
-fn a_job_that_uses_up_the_limit_of_processes_for_a_while_keeps_its_lease() {
-    let test = "a_job_that_uses_up_the_limit_of_processes_for_a_while_keeps_its_lease";
-    let Some((server, nest)) = for_every_user(test) else { return };
+fn a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease() {
+    let test = "a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease";
+    let Some((server, nest)) = set_up_for_all_users(test) else { return };
     let program = nest.program_for_everybody();
-    // A user whom nobody else on this machine is.
+    // An unused uid, since the limit counts all of a user's processes.
     let user = 61_000 + std::process::id() % 1000;
-    // With redlock-run, its guard and the shell these are ten. The lease is 4 s, and the thread is due after 0.5 s.
+    // Seven sleeps, the shell, the wrapper and the guard make ten. The lease is 4 s, and the renewer is due after 0.5
+    // s.
     let job = "for i in 1 2 3 4 5 6 7; do sleep 1.5 & done; wait; sleep 3; exit 5";
     let line = format!("ulimit -u 10; exec {program} --ttl 4s --key {KEY} -- bash -c '{job}'");
     let reuid = format!("--reuid={user}");
@@ -157,10 +159,10 @@ fn a_job_that_uses_up_the_limit_of_processes_for_a_while_keeps_its_lease() {
     run.finish().any_output().expect_status(5);
 }
 
-/// What is seccomp's to refuse: without it a process in a session of its own would outlive a lost lock.
+/// A seccomp filter can forbid it. Without a subreaper, a process in its own session would outlive a lost lock.
 #[test]
-fn a_system_that_does_not_let_us_look_after_orphans_is_71() {
-    let test = "a_system_that_does_not_let_us_look_after_orphans_is_71";
+fn the_run_exits_71_if_it_cannot_become_a_subreaper() {
+    let test = "the_run_exits_71_if_it_cannot_become_a_subreaper";
     let Some(python) = tools::python(test) else { return };
     if !cfg!(target_arch = "x86_64") {
         println!("{test}: skipped, since its filter is written for x86_64");
@@ -183,15 +185,15 @@ fn a_system_that_does_not_let_us_look_after_orphans_is_71() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// A FIFO that nobody writes to, or a file on a mount that hangs.
+/// For example a FIFO without a writer, or a file on a hung mount.
 #[test]
-fn a_password_file_that_hangs_can_be_left_with_a_signal() {
+fn a_signal_ends_a_run_that_is_blocked_on_its_password_file() {
     let server = Server::start();
     let fifo = server.dir().join("password");
     nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).expect("a fifo");
     let mut run = sh(&server, &["--password-file", fifo.to_str().expect("a path")], "echo ran").spawn();
-    wait_until("it opens the file", SOON, || {
-        fs::read_to_string(format!("/proc/{}/wchan", run.pid())).is_ok_and(|place| place.contains("fifo"))
+    wait_until("the run blocks opening the file", SOON, || {
+        fs::read_to_string(format!("/proc/{}/wchan", run.pid())).is_ok_and(|wchan| wchan.contains("fifo"))
             || run.started().elapsed() > Duration::from_secs(1)
     });
     run.signal(SIGTERM);
@@ -199,7 +201,7 @@ fn a_password_file_that_hangs_can_be_left_with_a_signal() {
 }
 
 #[test]
-fn a_signal_of_the_users_own_ends_the_job_also_a_real_time_one() {
+fn the_signal_option_works_with_a_real_time_signal() {
     let server = Server::start();
     let script = "trap 'echo got it; exit 0' RTMIN+3; echo $$; while :; do sleep 0.02; done";
     let args = ["--key", KEY, "--ttl", "4s", "--signal", "RTMIN+3", "--", "bash", "-c", script];
@@ -209,9 +211,9 @@ fn a_signal_of_the_users_own_ends_the_job_also_a_real_time_one() {
     run.finish().stdout_contains("got it").stderr_contains("lost lock").expect_status(79);
 }
 
-/// How long after `kill -9` of the holder the waiter's job has started.
+/// The time from `kill -9` of the holder to the start of the waiter's job.
 fn takeover(urls: &str, password: Option<&str>) -> Duration {
-    let with = |mut run: Run| {
+    let spawn = |mut run: Run| {
         run = run.env("REDLOCK_RUN_URL", urls);
         if let Some(password) = password {
             run = run.env("REDLOCK_RUN_PASSWORD", password);
@@ -219,10 +221,10 @@ fn takeover(urls: &str, password: Option<&str>) -> Duration {
         run.spawn()
     };
     let nest = Nest::new();
-    let mut holder = with(Run::without_url(["--key", KEY, "--", "sh", "-c", SLEEPS]).in_dir(nest.dir()));
+    let mut holder = spawn(Run::without_url(["--key", KEY, "--", "sh", "-c", SLEEPS]).in_dir(nest.dir()));
     holder.job();
-    let mut waiter: Running = with(Run::without_url(["-q", "--key", KEY, "--", "date", "+%s.%N"]));
-    // It blocks after two requests; there is nothing outside that shows it for every kind of server.
+    let mut waiter: Running = spawn(Run::without_url(["-q", "--key", KEY, "--", "date", "+%s.%N"]));
+    // The waiter blocks after two requests. Sleep, because no one condition shows that for every kind of server.
     std::thread::sleep(Duration::from_millis(100));
     let killed = SystemTime::now();
     holder.signal(SIGKILL);
@@ -234,7 +236,7 @@ fn takeover(urls: &str, password: Option<&str>) -> Duration {
     (SystemTime::UNIX_EPOCH + began).duration_since(killed).unwrap_or_default()
 }
 
-/// Of a few, or of `REDLOCK_TRIALS`.
+/// The median of three trials, or of `REDLOCK_TRIALS`.
 fn median_takeover(urls: &str, password: Option<&str>) -> Duration {
     let trials = trials(3) as usize;
     let mut times: Vec<Duration> = (0..trials).map(|_| takeover(urls, password)).collect();
@@ -243,23 +245,23 @@ fn median_takeover(urls: &str, password: Option<&str>) -> Duration {
     times[trials / 2]
 }
 
-/// The lease is the default of 30 s: nobody waits for its end.
+/// The waiter must not have to wait until the default lease of 30 s expires.
 #[test]
 fn the_next_run_starts_at_once_after_the_holder_was_killed() {
     let plain = Server::start();
-    let locked = Server::start_with_password("S3cret");
+    let with_password = Server::start_with_password("S3cret");
     let nodes: Vec<Server> = (0..3).map(|_| Server::start_on_port(&[])).collect();
     let nodes = nodes.iter().map(|server| (server.tcp_url(), server)).collect::<Vec<_>>();
-    let all = nodes.iter().map(|(url, _)| url.as_str()).collect::<Vec<_>>().join(" ");
+    let node_urls = nodes.iter().map(|(url, _)| url.as_str()).collect::<Vec<_>>().join(" ");
     // 0.2 s is the goal on an idle machine.
     let limit = Duration::from_secs(3);
     assert!(median_takeover(&plain.url(), None) < limit);
-    assert!(median_takeover(&locked.url(), Some("S3cret")) < limit);
-    assert!(median_takeover(&all, None) < limit);
+    assert!(median_takeover(&with_password.url(), Some("S3cret")) < limit);
+    assert!(median_takeover(&node_urls, None) < limit);
 }
 
 #[test]
-fn with_redis_away_the_guard_of_a_killed_run_gives_up_when_the_lease_is_over() {
+fn with_redis_down_the_guard_of_a_killed_run_gives_up_when_the_lease_expires() {
     let mut server = Server::start();
     let nest = Nest::new();
     let mut run = sh(&server, &["--ttl", "3s"], SLEEPS).in_dir(nest.dir()).spawn();

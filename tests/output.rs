@@ -1,5 +1,4 @@
-//! What is printed and what is not: stdout is the job's, stderr has our few lines, and neither
-//! a closed nor a full one concerns the lock.
+//! What a run prints: stdout belongs to the job, and redlock-run writes its few messages to stderr.
 
 use std::time::Duration;
 
@@ -22,15 +21,15 @@ fn captured_output_is_the_jobs_own() {
 }
 
 #[test]
-fn busy_is_one_line_and_a_skipped_run_that_is_fine_is_silent() {
+fn a_busy_lock_prints_one_line_unless_quiet_or_the_conflict_status_is_0() {
     let server = Server::start();
     let holder = holding(&server, &[]);
     let outcome = sh(&server, &["-n"], "echo ran").finish();
     outcome.check(outcome.stderr_text().lines().count() == 1, "one line");
-    let told = format!("(pid {}, sh) for ", holder.pid());
+    let holder_text = format!("(pid {}, sh) for ", holder.pid());
     outcome
         .stderr_contains("redlock-run: lock 'job' is held by ")
-        .stderr_contains(&told)
+        .stderr_contains(&holder_text)
         .stderr_contains("; it expires in ")
         .stderr_contains("s unless renewed\n")
         .expect_status(75);
@@ -40,7 +39,7 @@ fn busy_is_one_line_and_a_skipped_run_that_is_fine_is_silent() {
 }
 
 #[test]
-fn quiet_does_not_hide_trouble() {
+fn quiet_does_not_hide_errors() {
     let server = Server::start();
     Run::without_url(["-q", "-n", "--key", KEY, "true"])
         .env("REDLOCK_RUN_URL", "unix:///no/such/socket")
@@ -56,9 +55,9 @@ fn quiet_does_not_hide_trouble() {
         .expect_status(79);
 }
 
-/// Cron would mail it.
+/// Cron would mail any output.
 #[test]
-fn a_wait_that_ends_well_is_silent() {
+fn a_successful_wait_prints_nothing() {
     let server = Server::start();
     server.redis.tell(&["SET", KEY, "foreign", "PX", "1500"]);
     sh(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
@@ -69,10 +68,10 @@ fn with_verbose_a_wait_says_once_who_holds_the_lock() {
     let server = Server::start();
     let holder = holding(&server, &["--note", "https://ci.example.com/job/4711"]);
     let mut waiter = sh(&server, &["-v"], "echo ran").spawn();
-    let told = format!("(pid {}, sh) for ", holder.pid());
+    let holder_text = format!("(pid {}, sh) for ", holder.pid());
     waiter.wait_for_stderr("(https://ci.example.com/job/4711)");
-    waiter.wait_for_stderr(&told);
-    // Two seconds on purpose: the next line is due at 10 s, not with each try.
+    waiter.wait_for_stderr(&holder_text);
+    // Watch for two seconds: the next line is due after 10 s, not after each attempt.
     stays("one line", Duration::from_secs(2), || waiter.stderr_so_far().lines().count() == 1);
     assert!(waiter.stderr_so_far().starts_with("redlock-run: lock 'job' is held by "));
     holder.signal(nix::sys::signal::Signal::SIGTERM);
@@ -80,7 +79,7 @@ fn with_verbose_a_wait_says_once_who_holds_the_lock() {
 }
 
 #[test]
-fn a_new_holder_is_announced() {
+fn with_verbose_a_waiter_reports_each_new_holder() {
     let server = Server::start();
     let value = |holder: &str| {
         format!(r#"{{"token":"x","holder":"{holder}","pid":7,"program":"p","since":"2026-11-30T07:02:11Z"}}"#)
@@ -95,7 +94,7 @@ fn a_new_holder_is_announced() {
 }
 
 #[test]
-fn whatever_stands_at_the_key_is_escaped() {
+fn the_locks_value_is_escaped_and_truncated_in_messages() {
     let server = Server::start();
     let values = [
         "\u{1b}]0;title\u{7}\u{1b}[31mred\r\nredlock-run: forged line".to_string(),
@@ -109,7 +108,7 @@ fn whatever_stands_at_the_key_is_escaped() {
         let bad = |c: char| (c.is_control() && c != '\n') || c == '\u{202e}';
         outcome.check(!text.contains(bad), "no control character");
         outcome.check(!text.contains("\nredlock-run: forged"), "no forged line");
-        outcome.check(text.len() < 1500, "bounded");
+        outcome.check(text.len() < 1500, "fewer than 1500 bytes");
         outcome.any_output().expect_status(75);
     }
 }
@@ -121,7 +120,7 @@ fn a_key_with_control_characters_is_escaped() {
     let outcome = Run::on(&server, ["-n", "--key", key, "true"]).finish();
     let text = outcome.stderr_text();
     outcome.check(!text.contains('\u{1b}'), "no escape character");
-    outcome.check(!text.contains("\nb"), "no broken line");
+    outcome.check(!text.contains("\nb"), "no line break from the key");
     outcome.any_output().expect_status(64);
 }
 
@@ -131,14 +130,14 @@ fn verbose_shows_at_most_the_first_eight_characters_of_a_token() {
     let outcome = sh(&server, &["-v"], "echo $REDLOCK_RUN_TOKEN").finish();
     let token = outcome.stdout_text().trim().to_string();
     let text = outcome.stderr_text();
-    outcome.check(!text.contains(&token[..9]), "no more of the token");
-    let ours = text.lines().all(|line| line.starts_with("redlock-run: "));
-    outcome.check(ours && !text.is_empty(), "lines of ours");
+    outcome.check(!text.contains(&token[..9]), "at most eight characters of the token");
+    let all_prefixed = text.lines().all(|line| line.starts_with("redlock-run: "));
+    outcome.check(all_prefixed && !text.is_empty(), "only lines with the program's prefix");
     outcome.any_output().expect_status(0);
 }
 
 #[test]
-fn a_backtrace_setting_changes_nothing() {
+fn errors_have_no_backtrace_even_with_rust_backtrace_set() {
     let server = Server::start();
     let outcome = Run::on(&server, ["-n", "--key", KEY, "true"])
         .env("REDLOCK_RUN_URL", "unix:///no/such/socket")
@@ -163,27 +162,27 @@ fn no_message_shows_a_password() {
     ];
     for url in urls {
         let outcome = sh(&server, &["-n", "-v", "--url", &url], "true").finish();
-        outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");
+        outcome.check(!outcome.stderr_text().contains("S3cret"), "no password in the message");
         outcome.check(!outcome.stderr_text().contains("panicked"), "no panic");
-        outcome.check(!outcome.stderr.is_empty(), "a line");
+        outcome.check(!outcome.stderr.is_empty(), "an error message");
     }
 }
 
-/// A CI service has nobody at its terminal, but somebody who reads the log.
+/// A CI job has no terminal, but people read its log.
 #[test]
 fn in_a_ci_log_a_long_wait_is_reported_after_ten_seconds() {
     let server = Server::start();
     server.redis.tell(&["SET", KEY, "foreign"]);
     let waiter = sh(&server, &["-w", "60s"], "echo ran").env("CI", "true").spawn();
-    let told = |waiter: &Running| waiter.stderr_so_far().matches("is held by").count();
-    // The rule is the ten seconds, so the test takes them.
-    wait_until("a line", Duration::from_secs(16), || told(&waiter) == 1);
+    let reports = |waiter: &Running| waiter.stderr_so_far().matches("is held by").count();
+    // The delay is what is being tested, so the test has to take ten seconds.
+    wait_until("the wait is reported", Duration::from_secs(16), || reports(&waiter) == 1);
     let after = waiter.started().elapsed();
-    assert!(after > Duration::from_secs(9), "already after {after:?}");
+    assert!(after > Duration::from_secs(9), "reported too early, after {after:?}");
 }
 
 #[test]
-fn terminals_get_no_colour_codes_when_stderr_is_a_file() {
+fn redirected_stderr_has_no_colour_codes_even_with_a_colour_term() {
     let server = Server::start();
     server.redis.tell(&["SET", KEY, "foreign"]);
     let outcome = sh(&server, &["-n"], "true").env("TERM", "xterm-256color").finish();

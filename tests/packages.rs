@@ -1,4 +1,5 @@
-//! What `make dist` packs, with a word in place of the program; how versions grow. `make try-dist` installs the packages.
+//! The contents of the packages that `make dist` builds, with a stub as the program, and the order of their versions.
+//! `make try-dist` tests installing them.
 
 use std::fs;
 use std::path::Path;
@@ -7,24 +8,24 @@ use crate::documentation::links_lead_somewhere;
 use crate::support::jobs::write_executable;
 use crate::support::{Nest, Outcome, Run, tools};
 
-const HOME: &str = env!("CARGO_MANIFEST_DIR");
+const REPO_ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 fn in_shell(nest: &Nest, line: &str) -> Outcome {
     let run = Run::of("sh", ["-ec", line]).env("CARGO_TARGET_DIR", nest.dir()).env("HOME", nest.dir());
     run.env("GIT_CONFIG_NOSYSTEM", "1").in_dir(nest.dir()).finish()
 }
 
-/// Packs a program that only says a word.
+/// Builds a package whose program is a stub that prints "packed".
 fn pack(format: &str) -> Nest {
     let nest = Nest::new();
     fs::create_dir(nest.dir().join("x86_64")).expect("a directory");
     write_executable(&nest.dir().join("x86_64/redlock-run"), "#!/bin/sh\necho packed\n", 0o755);
-    in_shell(&nest, &format!("{HOME}/scripts/package x86_64 {format}")).any_output().expect_status(0);
+    in_shell(&nest, &format!("{REPO_ROOT}/scripts/package x86_64 {format}")).any_output().expect_status(0);
     nest
 }
 
 #[test]
-fn an_archive_has_all_that_its_pages_speak_of() {
+fn the_archive_contains_every_file_that_its_docs_refer_to() {
     let nest = pack("tar");
     in_shell(&nest, "tar -xzf dist/*.tar.gz --strip-components=1; ./redlock-run")
         .stdout("packed\n")
@@ -36,15 +37,18 @@ fn an_archive_has_all_that_its_pages_speak_of() {
         files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect();
     assert!(pages.len() > 10, "{pages:?}");
     links_lead_somewhere(pages);
-    // What its README installs.
+    // The archive's README tells users to install this file.
     let manual = fs::read_to_string(nest.dir().join("share/man/man1/redlock-run.1")).expect("the manual");
-    assert_eq!(manual, fs::read_to_string(Path::new(HOME).join("man/redlock-run.1")).expect("the manual"));
+    assert_eq!(
+        manual,
+        fs::read_to_string(Path::new(REPO_ROOT).join("man/redlock-run.1")).expect("the manual")
+    );
 }
 
-/// dpkg would ask whoever has written `/etc/redlock-run.conf` before.
+/// With a packaged `/etc/redlock-run.conf`, dpkg would prompt users who created that file before installing.
 #[test]
-fn a_package_brings_a_template_and_no_file_in_etc() {
-    let test = "a_package_brings_a_template_and_no_file_in_etc";
+fn a_package_contains_a_config_template_and_no_file_in_etc() {
+    let test = "a_package_contains_a_config_template_and_no_file_in_etc";
     for (format, tool, list) in [("deb", "dpkg-deb", "dpkg-deb -c"), ("rpm", "rpmbuild", "rpm -qlp")] {
         if tools::find(test, tool).is_none() {
             continue;
@@ -59,7 +63,7 @@ fn a_package_brings_a_template_and_no_file_in_etc() {
     }
 }
 
-/// Of each pair of builds, apt and dnf take the later one for newer.
+/// apt and dnf must consider every later build newer.
 #[test]
 fn each_version_is_larger_than_the_one_before() {
     let test = "each_version_is_larger_than_the_one_before";
@@ -68,7 +72,8 @@ fn each_version_is_larger_than_the_one_before() {
     }
     let nest = Nest::new();
     fs::create_dir(nest.dir().join("scripts")).expect("a directory");
-    fs::copy(Path::new(HOME).join("scripts/version"), nest.dir().join("scripts/version")).expect("a copy");
+    fs::copy(Path::new(REPO_ROOT).join("scripts/version"), nest.dir().join("scripts/version"))
+        .expect("a copy");
     let script = r#"
         commit() {
             echo "version = \"$1\"" >Cargo.toml

@@ -1,7 +1,8 @@
-//! Networks that fall apart: a master and some others are cut off, and those on the other side choose a new one.
+//! Network partitions: the master is cut off with a minority of the hosts, and the majority elects a new one.
 //!
-//! The job runs on the smaller side. It has to be dead before the other side grants its lock again.
-//! `REDLOCK_DEFAULTS=1 REDLOCK_TRIALS=10` tries ten cuts at random moments with every setting of Redis at its default.
+//! The job runs on the minority side. It must be dead before the majority grants its lock again.
+//!
+//! `REDLOCK_DEFAULTS=1 REDLOCK_TRIALS=10` runs ten partitions at random times with Redis's default settings.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -15,38 +16,39 @@ use crate::support::sentinels::{MASTER, Sentinel};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Running, Server, side_by_side, trials, wait_until};
 
-/// Longer than a failover with the quicker settings.
-const LONG: Duration = Duration::from_secs(150);
+/// Longer than a failover takes with the shortened timeouts.
+const FAILOVER_LIMIT: Duration = Duration::from_secs(150);
 
-/// Whether everything has its default, or is quicker.
-fn at_defaults() -> bool {
+/// Whether to use the default timeouts and lease instead of shortened ones.
+fn uses_defaults() -> bool {
     std::env::var_os("REDLOCK_DEFAULTS").is_some()
 }
 
 fn lease() -> Duration {
-    Duration::from_secs(if at_defaults() { 30 } else { 8 })
+    Duration::from_secs(if uses_defaults() { 30 } else { 8 })
 }
 
 /// A job that ends only when it is killed.
-const RUNS_ON: &str = "while :; do sleep 0.05; done";
+const RUNS_FOREVER: &str = "while :; do sleep 0.05; done";
 
-/// A Redis that other hosts reach.
+/// Starts a Redis that the other hosts of the test network can reach.
 fn redis(options: &[&str]) -> Server {
     let reachable = ["--bind", "0.0.0.0", "--protected-mode", "no", "--port", "6379"];
     Server::start_with(&[&reachable, options].concat())
 }
 
-/// A run on this host. Its job fails if another one is running, and only KILL ends it.
+/// Starts a run on the current host. Its job ignores TERM, and fails if another job is running.
 fn run(ttl: Duration, options: &[&str], urls: &str, dir: &Path, job: &str) -> Running {
     let ttl = format!("{}s", ttl.as_secs());
-    let alone =
+    let script =
         format!("trap '' TERM; exec 9>alone; flock -n 9 || {{ echo overlap; exit 1; }}; echo $$; {job}");
-    let args = [&["--key", KEY, "--ttl", &ttl], options, &["--", "sh", "-c", &alone]].concat();
+    let args = [&["--key", KEY, "--ttl", &ttl], options, &["--", "sh", "-c", &script]].concat();
     Run::without_url(args).env("REDLOCK_RUN_URL", urls).in_dir(dir).spawn()
 }
 
-/// Cuts `hosts` off while the job of `holder` runs, with `waiter` on the other side.
-fn cut_under(
+/// Cuts `hosts` off while the job of `holder` runs. Asserts that `waiter`, on the other side, takes over without
+/// overlap.
+fn assert_takeover(
     network: &Network,
     servers: &[Server],
     hosts: &[usize],
@@ -54,8 +56,8 @@ fn cut_under(
     waiter: &mut Running,
     trial: u32,
 ) {
-    let longest = if at_defaults() { 12_000 } else { 3000 };
-    sleep(Duration::from_millis(Rng::new(1, trial.into()).number(0..longest)));
+    let max_delay_ms = if uses_defaults() { 12_000 } else { 3000 };
+    sleep(Duration::from_millis(Rng::new(1, trial.into()).number(0..max_delay_ms)));
     let is_master = |server: &&Server| {
         server
             .redis
@@ -66,7 +68,7 @@ fn cut_under(
     network.cut_off(hosts);
     let cut = Instant::now();
     // By default, Sentinels wait three minutes for a replica that is cut off, and repeat a split vote after six.
-    let limit = if at_defaults() { 3 * LONG } else { LONG };
+    let limit = if uses_defaults() { 3 * FAILOVER_LIMIT } else { FAILOVER_LIMIT };
     wait_until("a replica takes over", limit, || {
         sleep(Duration::from_millis(200));
         replicas.iter().any(is_master)
@@ -81,19 +83,19 @@ fn cut_under(
 }
 
 /// A master on the first host, a replica on each other one, and a Sentinel beside each.
-struct Watched {
+struct SentinelNetwork {
     network: Network,
     servers: Vec<Server>,
     sentinels: Vec<Sentinel>,
 }
 
-impl Watched {
+impl SentinelNetwork {
     fn start(hosts: usize) -> Self {
         let network = Network::new(hosts);
         let mut servers = vec![network.on(0, || redis(&[]))];
-        let follows = ["--replicaof", &network.address(0), "6379"];
-        servers.extend((1..hosts).map(|host| network.on(host, || redis(&follows))));
-        let quicker = if at_defaults() {
+        let replica_of = ["--replicaof", &network.address(0), "6379"];
+        servers.extend((1..hosts).map(|host| network.on(host, || redis(&replica_of))));
+        let timeouts = if uses_defaults() {
             String::new()
         } else {
             format!(
@@ -102,13 +104,13 @@ impl Watched {
         };
         let (master, majority) = (network.address(0), hosts / 2 + 1);
         let settings =
-            format!("protected-mode no\nsentinel monitor {MASTER} {master} 6379 {majority}\n{quicker}");
+            format!("protected-mode no\nsentinel monitor {MASTER} {master} 6379 {majority}\n{timeouts}");
         let start = |host: usize| {
             let address = network.address(host);
             network.on(host, || Sentinel::start(servers[0].dir(), (&address, 26379), &settings, None))
         };
         let sentinels: Vec<_> = (0..hosts).map(start).collect();
-        wait_until("the Sentinels know everybody", Duration::from_secs(60), || {
+        wait_until("each Sentinel knows all replicas and Sentinels", Duration::from_secs(60), || {
             (0..hosts).all(|host| network.on(host, || sentinels[host].knows(hosts - 1, hosts)))
         });
         Self { network, servers, sentinels }
@@ -124,81 +126,84 @@ impl Watched {
 
 /// Three masters and a replica of each, on hosts of their own.
 fn start_cluster(network: &Network) -> Cluster {
-    let patience = if at_defaults() { &[][..] } else { &["--cluster-node-timeout", "3000"] };
-    let options = [&["--cluster-enabled", "yes"], patience].concat();
+    let node_timeout = if uses_defaults() { &[][..] } else { &["--cluster-node-timeout", "3000"] };
+    let options = [&["--cluster-enabled", "yes"], node_timeout].concat();
     let servers = (0..6).map(|host| network.on(host, || redis(&options))).collect();
     let address = |host: usize| [network.address(host), "6379".into(), "16379".into()];
     Cluster::join(servers, &(0..6).map(address).collect::<Vec<_>>())
 }
 
 #[test]
-fn sentinels_choose_another_master_than_the_one_that_was_cut_off_with_the_job() {
-    if !network::possible("sentinels_choose_another_master_than_the_one_that_was_cut_off_with_the_job") {
+fn jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master() {
+    if !network::possible("jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master") {
         return;
     }
     side_by_side(trials(1), |trial| {
-        let watched = Watched::start(5);
-        let mut holder = watched.run(0, lease(), RUNS_ON);
+        let setup = SentinelNetwork::start(5);
+        let mut holder = setup.run(0, lease(), RUNS_FOREVER);
         holder.job();
-        let mut waiter = watched.run(2, lease(), "true");
-        wait_until("it waits", SOON, || watched.servers[0].redis.calls("blpop") > 0);
-        cut_under(&watched.network, &watched.servers, &[0, 1], &mut holder, &mut waiter, trial);
+        let mut waiter = setup.run(2, lease(), "true");
+        wait_until("the run waits for the lock", SOON, || setup.servers[0].redis.calls("blpop") > 0);
+        assert_takeover(&setup.network, &setup.servers, &[0, 1], &mut holder, &mut waiter, trial);
     });
 }
 
 #[test]
-fn a_cluster_replaces_a_master_that_was_cut_off_with_the_job() {
-    if !network::possible("a_cluster_replaces_a_master_that_was_cut_off_with_the_job") {
+fn jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master() {
+    if !network::possible("jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master") {
         return;
     }
     side_by_side(trials(1), |trial| {
         let network = Network::new(6);
         let cluster = start_cluster(&network);
         let owner = cluster.master_of(KEY);
-        let far = (owner + 1) % 3;
+        let other_master = (owner + 1) % 3;
         let run = |host: usize, job| {
             network.on(host, || run(lease(), &[], &network.address(host), cluster.servers[0].dir(), job))
         };
-        let mut holder = run(owner, RUNS_ON);
+        let mut holder = run(owner, RUNS_FOREVER);
         holder.job();
-        let mut waiter = run(far, "true");
-        wait_until("it waits", SOON, || cluster.servers[owner].redis.calls("blpop") > 0);
-        cut_under(&network, &cluster.servers, &[owner], &mut holder, &mut waiter, trial);
+        let mut waiter = run(other_master, "true");
+        wait_until("the run waits for the lock", SOON, || cluster.servers[owner].redis.calls("blpop") > 0);
+        assert_takeover(&network, &cluster.servers, &[owner], &mut holder, &mut waiter, trial);
     });
 }
 
-/// No renewal counts until the others call the replica failed.
+/// Renewals do not count until the other nodes mark the replica as failed.
 #[test]
-fn a_job_outlives_a_replica_of_its_master() {
-    if !network::possible("a_job_outlives_a_replica_of_its_master") {
+fn a_job_survives_the_failure_of_its_masters_replica() {
+    if !network::possible("a_job_survives_the_failure_of_its_masters_replica") {
         return;
     }
-    // On a busy machine the others need a while to agree.
-    let ttl = if at_defaults() { lease() } else { Duration::from_secs(16) };
+    // On a busy machine the other nodes need a while to agree.
+    let ttl = if uses_defaults() { lease() } else { Duration::from_secs(16) };
     side_by_side(trials(1), |_| {
         let network = Network::new(6);
         let mut cluster = start_cluster(&network);
         let owner = cluster.master_of(KEY);
         let dir = cluster.servers[0].dir().to_owned();
-        let mut holder = network.on(owner, || run(ttl, &[], &network.address(owner), &dir, RUNS_ON));
+        let mut holder = network.on(owner, || run(ttl, &[], &network.address(owner), &dir, RUNS_FOREVER));
         holder.job();
         cluster.servers[owner + 3].kill();
-        stays("the job goes on", ttl * 3 / 2, || holder.status().is_none());
+        stays("the job keeps running", ttl * 3 / 2, || holder.status().is_none());
     });
 }
 
-/// No renewal counts until the old master follows the new one.
+/// Renewals do not count until the old master replicates from the new one.
 #[test]
-fn a_job_outlives_a_planned_failover_to_the_only_replica() {
-    if !network::possible("a_job_outlives_a_planned_failover_to_the_only_replica") {
+fn a_job_survives_a_planned_failover_to_the_only_replica() {
+    if !network::possible("a_job_survives_a_planned_failover_to_the_only_replica") {
         return;
     }
     side_by_side(trials(1), |_| {
-        let watched = Watched::start(2);
-        let mut holder = watched.run(0, Duration::from_secs(30), RUNS_ON);
+        let setup = SentinelNetwork::start(2);
+        let mut holder = setup.run(0, Duration::from_secs(30), RUNS_FOREVER);
         holder.job();
-        let ask = || watched.sentinels[0].redis.try_query::<String>(&["SENTINEL", "FAILOVER", MASTER]);
-        wait_until("a Sentinel is willing", SOON, || watched.network.on(0, || ask().is_ok()));
-        stays("the job goes on", Duration::from_secs(40), || holder.status().is_none());
+        let request_failover =
+            || setup.sentinels[0].redis.try_query::<String>(&["SENTINEL", "FAILOVER", MASTER]);
+        wait_until("the Sentinel accepts the failover", SOON, || {
+            setup.network.on(0, || request_failover().is_ok())
+        });
+        stays("the job keeps running", Duration::from_secs(40), || holder.status().is_none());
     });
 }

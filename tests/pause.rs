@@ -1,4 +1,4 @@
-//! `acquire` and `release` of many locks: no job runs meanwhile.
+//! Pausing jobs: `acquire` takes many locks at once, and their jobs cannot run until `release`.
 
 use std::thread;
 
@@ -12,19 +12,19 @@ fn run(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, args).finish()
 }
 
-/// A run of `key`, which tells of nothing.
+/// Starts a quiet run with the lock `key`.
 fn job(server: &Server, key: &str, options: &[&str], script: &str) -> Running {
     Run::on(server, [&["-q", "--key", key], options, &["--", "sh", "-c", script]].concat()).spawn()
 }
 
-/// Lets these jobs run once, so that a pattern finds them.
-fn known(server: &Server, keys: &[&str]) {
+/// Runs each job once, so that a pattern can find its key.
+fn run_each_once(server: &Server, keys: &[&str]) {
     for key in keys {
         job(server, key, &[], "true").finish().expect_status(0);
     }
 }
 
-/// Takes locks, and gives their token.
+/// Acquires the locks and returns their token.
 fn pause(server: &Server, args: &[&str]) -> String {
     let outcome = run(server, &[&["acquire", "--ttl", "1h", "-w", "20s"], args].concat());
     let text = outcome.stdout_text();
@@ -33,9 +33,9 @@ fn pause(server: &Server, args: &[&str]) -> String {
 }
 
 #[test]
-fn one_token_holds_all_jobs_that_are_like_a_pattern() {
+fn one_token_holds_all_locks_that_match_a_pattern() {
     let server = Server::start();
-    known(&server, &["prod-b", "prod-a", "prod-c", "test-a", "report"]);
+    run_each_once(&server, &["prod-b", "prod-a", "prod-c", "test-a", "report"]);
     let outcome = run(&server, &["acquire", "--ttl", "1h", "-w", "1s", "prod-*", "report", "new"]);
     let token = outcome.stdout_text().trim_end().to_owned();
     assert_eq!(token.len(), 36, "{token}");
@@ -49,17 +49,17 @@ fn one_token_holds_all_jobs_that_are_like_a_pattern() {
     }
     job(&server, "test-a", &["-n"], "true").finish().expect_status(0);
     let mut waiter = job(&server, "prod-a", &[], "echo ran");
-    wait_until("it waits", SOON, || server.waiters() == 1);
-    let other = "00000000-0000-4000-8000-000000000000";
-    run(&server, &["release", "--token", other, "prod-*"])
+    wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
+    let other_token = "00000000-0000-4000-8000-000000000000";
+    run(&server, &["release", "--token", other_token, "prod-*"])
         .stderr_contains("released 0 locks")
         .expect_status(79);
     run(&server, &["release", "--token", &token, "prod-*", "report", "new"])
         .stderr_contains("released 5 locks")
         .expect_status(0);
     waiter.finish().stdout("ran\n").expect_status(0);
-    let left = ["prod-b", "prod-c", "report", "new"].map(|key| server.redis.exists(key));
-    assert_eq!(left, [false; 4]);
+    let still_held = ["prod-b", "prod-c", "report", "new"].map(|key| server.redis.exists(key));
+    assert_eq!(still_held, [false; 4]);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn either_all_locks_are_taken_or_none() {
 }
 
 #[test]
-fn who_is_killed_on_the_way_leaves_nothing_for_longer_than_it_would_have_waited() {
+fn the_locks_of_a_killed_acquire_expire_soon_after_its_wait_limit() {
     let server = Server::start();
     let mut holder = job(&server, "b", &[], SLEEPS);
     holder.job();
@@ -94,15 +94,15 @@ fn who_is_killed_on_the_way_leaves_nothing_for_longer_than_it_would_have_waited(
 }
 
 #[test]
-fn two_pauses_at_once_both_get_their_turn() {
+fn concurrent_acquires_in_opposite_order_do_not_deadlock() {
     side_by_side(trials(8), |_| {
         let server = Server::start();
         let keys = ["a", "b", "c", "d", "e"];
         thread::scope(|scope| {
-            for turned in [false, true] {
+            for reversed in [false, true] {
                 let (server, mut keys) = (&server, keys);
                 scope.spawn(move || {
-                    if turned {
+                    if reversed {
                         keys.reverse();
                     }
                     for _ in 0..3 {
@@ -118,7 +118,7 @@ fn two_pauses_at_once_both_get_their_turn() {
 }
 
 #[test]
-fn a_majority_of_several_nodes_is_paused() {
+fn pausing_needs_only_a_majority_of_the_nodes() {
     let mut servers: Vec<_> = (0..3).map(|_| Server::start()).collect();
     let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
     let run = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish();
@@ -135,7 +135,7 @@ fn a_majority_of_several_nodes_is_paused() {
 }
 
 #[test]
-fn runs_of_the_script_that_paused_share_its_locks() {
+fn a_run_with_the_token_of_the_pause_shares_its_lock() {
     let server = Server::start();
     let token = pause(&server, &[KEY, "report"]);
     let inside = |key: &str| Run::on(&server, ["-n", "--key", key, "--", "echo", "inside"]);
@@ -146,7 +146,7 @@ fn runs_of_the_script_that_paused_share_its_locks() {
 }
 
 #[test]
-fn a_tick_within_the_pause_runs_once_when_it_ends() {
+fn a_tick_during_a_pause_runs_once_after_the_release() {
     let server = Server::start();
     let token = pause(&server, &["nightly", "other"]);
     let mut hosts: Vec<_> = (0..3)
@@ -164,7 +164,7 @@ fn a_tick_within_the_pause_runs_once_when_it_ends() {
 }
 
 #[test]
-fn what_could_wait_for_ever_or_means_nothing_is_refused() {
+fn unbounded_waits_unmatched_patterns_and_forcing_several_locks_exit_64() {
     let server = Server::start();
     let acquire = |args: &[&str]| run(&server, &[&["acquire", "--ttl", "1m"], args].concat());
     acquire(&["a", "b"]).stderr_contains("could deadlock").stderr_contains("--wait").expect_status(64);
@@ -174,7 +174,7 @@ fn what_could_wait_for_ever_or_means_nothing_is_refused() {
     assert_eq!(server.redis.query::<u64>(&["DBSIZE"]), 0);
 }
 
-/// Its one run so far has used a random slot.
+/// The job has run only once, so only one of its slots has been used.
 #[test]
 fn a_job_with_slots_is_paused_in_all_of_them() {
     for names in [&["prod-*"][..], &["prod-import", "report"]] {

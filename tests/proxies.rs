@@ -1,4 +1,4 @@
-//! Proxies and managed servers that know fewer commands than Redis.
+//! Proxies and managed servers that support fewer commands than Redis.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::stays;
 use crate::support::{Proxy, Server};
 
-/// How they refuse a command: Envoy, Codis, Predixy, Redis Cluster Proxy, Tair (two), and Redis itself.
-/// `{}` stands for its name.
+/// The errors for a refused command from Envoy, Codis, Predixy, Redis Cluster Proxy, Tair (two) and Redis (two). `{}`
+/// stands for the command's name.
 const REFUSALS: [&str; 8] = [
     "unsupported command '{}'",
     "ERR handle request, command '{}' is not allowed",
@@ -22,9 +22,8 @@ const REFUSALS: [&str; 8] = [
     "NOPERM this user has no permissions to run the '{}' command",
 ];
 
-/// Asserts that a run that could wait for half a minute ends at once when `command` is refused: trying again
-/// changes nothing.
-fn ends_at_once_without(command: &str, database: &str) {
+/// Asserts that a run exits at once when `command` is refused, despite `-w 30s`: a retry cannot help.
+fn assert_exits_at_once_without(command: &str, database: &str) {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     for refusal in REFUSALS {
@@ -37,18 +36,18 @@ fn ends_at_once_without(command: &str, database: &str) {
 }
 
 #[test]
-fn a_proxy_without_eval_is_77_at_once() {
-    ends_at_once_without("EVAL", "");
+fn the_run_exits_77_at_once_if_a_proxy_refuses_eval() {
+    assert_exits_at_once_without("EVAL", "");
 }
 
 #[test]
-fn a_proxy_without_databases_is_77_at_once() {
-    ends_at_once_without("SELECT", "?db=2");
+fn the_run_exits_77_at_once_if_a_proxy_refuses_select() {
+    assert_exits_at_once_without("SELECT", "?db=2");
 }
 
-/// Whether this is called a missing right or a wrong setting: it is said at once.
+/// A cluster has only database 0. The error may count as a missing right (77) or as a wrong setting (78).
 #[test]
-fn a_cluster_which_has_one_database_is_not_asked_for_another_again_and_again() {
+fn selecting_a_database_in_a_cluster_fails_at_once() {
     let server = Server::start_on_port(&["--cluster-enabled", "yes"]);
     let url = format!("{}/2", server.tcp_url());
     let outcome = sh(&server, &["-w", "30s"], "echo ran").env("REDLOCK_RUN_URL", url).finish();
@@ -57,16 +56,16 @@ fn a_cluster_which_has_one_database_is_not_asked_for_another_again_and_again() {
     refused(outcome.within(Duration::from_secs(5)), status, "");
 }
 
-/// Some answer BLPOP as if its time were over.
+/// Some proxies reply to BLPOP at once, as if it had timed out.
 #[test]
-fn a_blpop_that_is_answered_at_once_does_not_make_a_waiter_ask_without_a_pause() {
+fn a_waiter_does_not_busy_loop_if_blpop_returns_at_once() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     proxy.replace("BLPOP", &["LPOP", "nothing", "1"]);
     let holder = holding(&server, &[]);
     let waiter = sh(&server, &["-w", "60s"], "echo mine").env("REDLOCK_RUN_URL", proxy.url());
     let mut waiter = waiter.spawn();
-    // Two seconds on purpose: it is a rate.
+    // Measure the request rate over two seconds.
     stays("waiting", Duration::from_secs(2), || true);
     let requests = proxy.seen().round_trips;
     assert!(requests <= 30, "{requests} requests in two seconds");

@@ -1,11 +1,13 @@
-//! Nobody but the job is ever signalled: not who stands beside the run, not the caller's other
-//! children and what they leave, not who got a number that was the job's.
+//! Only the job's processes are signalled: never the wrapper's siblings, the children it inherited through exec, their
+//! orphans, or a process that reuses one of the job's pids.
+//!
+//! A *witness* is an unrelated process that blocks all signals, so that a signal sent to it shows as pending.
 
 use std::fs;
 
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGUSR1};
 
-use super::{TREE, stop, tree};
+use super::{TREE, start_tree, stop};
 use crate::support::container;
 use crate::support::jobs::KEY;
 use crate::support::lease::held_until_dead;
@@ -13,39 +15,44 @@ use crate::support::nest::{WITNESS, guard_of, untouched};
 use crate::support::wait::SOON;
 use crate::support::{Nest, Process, Run, Server, wait_until};
 
-/// What can happen to a run that ends its job by force.
+/// An event that makes a run end its job.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum Trigger {
     WrapperKilled,
     WrapperStopped,
     GuardKilled,
     LockLost,
-    Asked,
+    TermSent,
 }
 
-const FATES: [Fate; 5] =
-    [Fate::WrapperKilled, Fate::WrapperStopped, Fate::GuardKilled, Fate::LockLost, Fate::Asked];
+const TRIGGERS: [Trigger; 5] = [
+    Trigger::WrapperKilled,
+    Trigger::WrapperStopped,
+    Trigger::GuardKilled,
+    Trigger::LockLost,
+    Trigger::TermSent,
+];
 
-impl Fate {
-    /// A guard stays for as long as its wrapper, even a stopped one.
+impl Trigger {
+    /// The guard lives as long as its wrapper, even a stopped one.
     fn leaves_guard(self) -> bool {
         matches!(self, Self::WrapperStopped)
     }
 
-    fn strike(self, server: &Server, wrapper: &Process) {
+    fn fire(self, server: &Server, wrapper: &Process) {
         match self {
             Self::WrapperKilled => wrapper.signal(SIGKILL),
             Self::WrapperStopped => wrapper.signal(SIGSTOP),
             Self::GuardKilled => guard_of(wrapper).signal(SIGKILL),
             Self::LockLost => server.redis.tell(&["DEL", KEY]),
-            Self::Asked => wrapper.signal(SIGTERM),
+            Self::TermSent => wrapper.signal(SIGTERM),
         }
     }
 }
 
-/// `script` starts witnesses, and `redlock-run` among them with `tail` as its job; then `fate`
-/// strikes, the job dies, and no witness has been sent anything.
-fn spares_witnesses(fate: Fate, script: &str, witnesses: usize) {
+/// Runs `script`, which starts the witnesses and a `redlock-run` whose job is `tail`. Asserts that `trigger` ends the
+/// job and that no witness gets a signal.
+fn assert_spares_witnesses(trigger: Trigger, script: &str, witnesses: usize) {
     let server = Server::start();
     let nest = Nest::new();
     let script = script.replace("WITNESS", WITNESS);
@@ -53,49 +60,55 @@ fn spares_witnesses(fate: Fate, script: &str, witnesses: usize) {
     let _run = run.spawn();
     let job = nest.one("tail");
     let witnesses = nest.all("sleep", witnesses);
-    strike_and_spare(fate, &server, &nest, &job, &witnesses);
+    end_job_and_check_witnesses(trigger, &server, &nest, &job, &witnesses);
 }
 
-fn strike_and_spare(fate: Fate, server: &Server, nest: &Nest, job: &Process, witnesses: &[Process]) {
-    fate.strike(server, &nest.one("redlock-run"));
-    wait_until(&format!("{fate:?} ends the job"), SOON, || job.is_dead());
-    // What may come after the job's death comes before the end of whoever ends it.
+fn end_job_and_check_witnesses(
+    trigger: Trigger,
+    server: &Server,
+    nest: &Nest,
+    job: &Process,
+    witnesses: &[Process],
+) {
+    trigger.fire(server, &nest.one("redlock-run"));
+    wait_until(&format!("{trigger:?} ends the job"), SOON, || job.is_dead());
+    // Wrapper and guard could still send a stray signal after the job's death, so wait for them too.
     wait_until("the run is over", SOON, || {
         let stopped = nest.named("redlock-run").iter().all(|process| process.state() == 'T');
-        stopped && nest.named("redlock-guard").iter().all(|_| stopped && fate.leaves_guard())
+        stopped && nest.named("redlock-guard").iter().all(|_| stopped && trigger.leaves_guard())
     });
     witnesses.iter().for_each(untouched);
 }
 
 #[test]
-fn processes_beside_the_run_are_never_signalled() {
-    for fate in FATES {
+fn siblings_of_the_wrapper_are_never_signalled() {
+    for trigger in TRIGGERS {
         let script = "WITNESS & redlock-run --ttl 3s --key job tail -f /dev/null & WITNESS & wait";
-        spares_witnesses(fate, script, 2);
+        assert_spares_witnesses(trigger, script, 2);
     }
 }
 
 #[test]
-fn children_from_before_the_run_are_never_signalled() {
-    for fate in FATES {
+fn inherited_children_are_never_signalled() {
+    for trigger in TRIGGERS {
         let script = "WITNESS & (WITNESS &) ; exec redlock-run --ttl 3s --key job tail -f /dev/null";
-        spares_witnesses(fate, script, 2);
+        assert_spares_witnesses(trigger, script, 2);
     }
 }
 
 #[test]
-fn children_from_before_a_run_without_a_guard_are_never_signalled() {
-    for fate in [Fate::LockLost, Fate::Asked] {
+fn without_a_guard_inherited_children_are_never_signalled() {
+    for trigger in [Trigger::LockLost, Trigger::TermSent] {
         let script = "WITNESS & exec redlock-run --no-guard --ttl 3s --key job tail -f /dev/null";
-        spares_witnesses(fate, script, 1);
+        assert_spares_witnesses(trigger, script, 1);
     }
 }
 
-/// The wrapper adopts orphans, and a child from before the run can leave some: they come to it
-/// while the job runs, and are none of the job's.
+/// The wrapper is a subreaper, so while the job runs it also adopts the orphans of inherited children. They are not
+/// part of the job.
 #[test]
-fn orphans_of_children_from_before_the_run_are_never_signalled() {
-    for fate in FATES {
+fn orphans_of_inherited_children_are_never_signalled() {
+    for trigger in TRIGGERS {
         let server = Server::start();
         let nest = Nest::new();
         let script = format!(
@@ -108,15 +121,15 @@ fn orphans_of_children_from_before_the_run_are_never_signalled() {
         fs::write(nest.dir().join("gone"), "").expect("a file");
         wait_until("the parent of the witness is gone", SOON, || nest.named("sh").is_empty());
         let witness = nest.one("sleep");
-        strike_and_spare(fate, &server, &nest, &job, &[witness]);
+        end_job_and_check_witnesses(trigger, &server, &nest, &job, &[witness]);
     }
 }
 
-/// Among pids of its own, so that a test may hand out a number a second time: a child of the job
-/// ends, a stranger gets its number, and the lock is lost.
+/// A child of the job exits, a witness reuses its pid, and then the lock is lost. The test runs in its own PID
+/// namespace, where it can choose the next pid.
 #[test]
-fn a_process_that_got_a_reused_pid_lives() {
-    if !container::possible("a_process_that_got_a_reused_pid_lives") {
+fn a_process_that_reuses_a_pid_of_the_job_is_never_signalled() {
+    if !container::possible("a_process_that_reuses_a_pid_of_the_job_is_never_signalled") {
         return;
     }
     let server = Server::start();
@@ -139,16 +152,16 @@ fn a_process_that_got_a_reused_pid_lives() {
     );
     let _run = container::init(&server, &["sh", "./init"]).in_dir(nest.dir()).spawn();
     let job = nest.one("tail");
-    wait_until("a stranger has the number", SOON, || nest.has("taken"));
+    wait_until("the witness has reused the pid", SOON, || nest.has("taken"));
     let witness = nest.one("sleep");
-    strike_and_spare(Fate::LockLost, &server, &nest, &job, &[witness]);
+    end_job_and_check_witnesses(Trigger::LockLost, &server, &nest, &job, &[witness]);
 }
 
-/// A job was asked, its leader is gone, but not all of its group: for as long as that group may
-/// be signalled, its number is nobody else's.
+/// After TERM the leader is dead, but another process of its group still runs. The leader's pid is the group id, so it
+/// must not be reused while the group may still be signalled.
 #[test]
-fn a_dead_leaders_pid_stays_taken_while_its_group_is_cleared_up() {
-    if !container::possible("a_dead_leaders_pid_stays_taken_while_its_group_is_cleared_up") {
+fn a_dead_leaders_pid_is_not_reused_until_its_group_has_ended() {
+    if !container::possible("a_dead_leaders_pid_is_not_reused_until_its_group_has_ended") {
         return;
     }
     let server = Server::start();
@@ -171,22 +184,21 @@ fn a_dead_leaders_pid_stays_taken_while_its_group_is_cleared_up() {
         ),
     );
     let _run = container::init(&server, &["sh", "./init"]).in_dir(nest.dir()).spawn();
-    let left = nest.one("tail");
+    let survivor = nest.one("tail");
     nest.script("seen", "yes");
     wait_until("the run is over", SOON, || nest.has("status"));
     assert_eq!(nest.read("status"), "143", "the leader died of TERM");
-    assert!(left.is_dead(), "killed after --kill-after");
+    assert!(survivor.is_dead(), "killed after --kill-after");
     assert_ne!(nest.read("leader"), nest.read("stranger"));
     untouched(&nest.one("sleep"));
 }
 
-/// Anything but a signal of ours may end a job: with the guard gone, its leader is gone too, and
-/// a signal for the job that comes then is for nobody.
+/// The leader dies with the guard, so there is no process to forward later signals to.
 #[test]
-fn signals_that_come_when_the_guard_is_dead_go_to_nobody() {
+fn signals_after_the_guards_death_do_not_disturb_the_clean_up() {
     let server = Server::start();
     let nest = Nest::new();
-    let (mut run, tree) = tree(&server, &nest, &["--ttl", "60s"], TREE);
+    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", "60s"], TREE);
     let wrapper = run.wrapper();
     stop(&wrapper);
     guard_of(&wrapper).signal(SIGKILL);
@@ -195,6 +207,6 @@ fn signals_that_come_when_the_guard_is_dead_go_to_nobody() {
     wrapper.signal(SIGCONT);
     held_until_dead(&server, &tree);
     let outcome = run.finish();
-    outcome.check(outcome.code() != Some(0), "no success");
-    assert!(!server.redis.exists(KEY), "released");
+    outcome.check(outcome.code() != Some(0), "a failure");
+    assert!(!server.redis.exists(KEY), "the lock must be released");
 }

@@ -1,11 +1,13 @@
-//! Who is stopped goes on: a pause that the lease survives, the job survives; a guard does not stay
-//! stopped, a job only until it is asked to end.
+//! Stopping and resuming the wrapper, the guard and the job. A job survives any pause that its lease survives. A
+//! stopped guard is resumed at once, a stopped job only when it has to end.
 
 use std::time::Duration;
 
 use nix::sys::signal::Signal::{self, SIGCONT, SIGKILL, SIGSTOP};
 
-use super::{EXTENDED_EVERY, SAYS_BYE, TREE, TREE_SIZE, TTL, stop, tree};
+use super::{
+    PRINTS_BYE_ON_TERM, RENEWAL_INTERVAL, TREE, TREE_SIZE, TTL, assert_no_job_left, start_tree, stop,
+};
 use crate::support::hang::Hung;
 use crate::support::jobs::{Gate, KEY, sh};
 use crate::support::lease::{dead_before, end_of_lease};
@@ -14,7 +16,7 @@ use crate::support::wait::{SOON, stays};
 use crate::support::{Nest, Process, Run, Running, Server, proc, wait_until};
 
 #[test]
-fn a_guard_that_is_stopped_goes_on_at_once() {
+fn a_stopped_guard_is_resumed_at_once() {
     let server = Server::start();
     let nest = Nest::new();
     let gate = Gate::new(&server);
@@ -24,27 +26,27 @@ fn a_guard_that_is_stopped_goes_on_at_once() {
     let guard = guard_of(&run.wrapper());
     for _ in 0..20 {
         guard.signal(SIGSTOP);
-        wait_until("the guard goes on", SOON, || guard.state() != 'T');
+        wait_until("the guard is resumed", SOON, || guard.state() != 'T');
     }
     gate.open();
     run.finish().stdout(format!("{}\n", job.pid)).expect_status(4);
 }
 
 #[test]
-fn other_signals_to_the_guard_change_nothing() {
+fn only_kill_and_stop_affect_the_guard() {
     let server = Server::start();
     let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = healthy(&server, &nest, &gate);
+    let (run, job) = start_healthy_job(&server, &nest, &gate);
     let guard = guard_of(&run.wrapper());
     for signal in Signal::iterator().filter(|signal| !matches!(signal, SIGKILL | SIGSTOP)) {
         guard.signal(signal);
     }
-    never_noticed(&server, run, &job, &gate);
+    assert_undisturbed(&server, run, &job, &gate);
 }
 
-/// The guard is there before the lock is, so somebody may stop it before there is a job.
+/// The guard is forked before the lock is acquired, so it can be stopped before the job starts.
 #[test]
-fn a_guard_that_is_stopped_before_there_is_a_job_goes_on_and_starts_it() {
+fn a_guard_stopped_during_the_wait_is_resumed_and_starts_the_job() {
     let server = Server::start();
     let nest = Nest::new();
     server.redis.tell(&["SET", KEY, "foreign"]);
@@ -55,19 +57,19 @@ fn a_guard_that_is_stopped_before_there_is_a_job_goes_on_and_starts_it() {
     run.finish().any_output().within(Duration::from_secs(10)).expect_status(0);
 }
 
-/// How long the lease of a healthy job is. It is extended every 1.43 s.
-const LONG: &str = "6s";
+/// The lease of a healthy job. It is renewed every 1.43 s.
+const LONG_TTL: &str = "6s";
 
-/// A job under a lease of 6 s that tells whether it was asked to end, and ends with 4 by itself.
-fn healthy(server: &Server, nest: &Nest, gate: &Gate) -> (Running, Process) {
+/// Starts a job that prints "noticed" on TERM, and exits with 4 once `gate` opens.
+fn start_healthy_job(server: &Server, nest: &Nest, gate: &Gate) -> (Running, Process) {
     let script = format!("trap 'echo noticed' TERM; echo $$; {}; exit 4", gate.wait());
-    let mut run = sh(server, &["--ttl", LONG], &script).in_dir(nest.dir()).spawn();
+    let mut run = sh(server, &["--ttl", LONG_TTL], &script).in_dir(nest.dir()).spawn();
     let job = run.job();
     (run, job)
 }
 
-/// Stops `paused` for a second and lets them go on. A lease that was extended 1.43 s ago lasts for
-/// 4.29 − 1.43 = 2.86 s more before the job is asked to end.
+/// Stops `paused` for a second, then resumes them. Even if the last renewal was 1.43 s ago, TERM is not due for another
+/// 4.29 − 1.43 = 2.86 s.
 fn pause(paused: &[Process]) {
     for process in paused {
         process.signal(SIGSTOP);
@@ -78,10 +80,15 @@ fn pause(paused: &[Process]) {
     }
 }
 
-/// The job goes on, the lock is extended, and neither has noticed anything.
-fn never_noticed(server: &Server, mut run: Running, job: &Process, gate: &Gate) {
+#[track_caller]
+fn wait_for_renewals(server: &Server, count: u64) {
     let before = server.redis.calls("pexpire");
-    wait_until("it is extended", SOON, || server.redis.calls("pexpire") >= before + 2);
+    wait_until("the lease is renewed", SOON, || server.redis.calls("pexpire") >= before + count);
+}
+
+/// Asserts that the lock is still renewed, and that the job exits normally without having received TERM.
+fn assert_undisturbed(server: &Server, mut run: Running, job: &Process, gate: &Gate) {
+    wait_for_renewals(server, 2);
     gate.open();
     run.finish().stdout(format!("{}\n", job.pid)).expect_status(4);
 }
@@ -90,121 +97,120 @@ fn never_noticed(server: &Server, mut run: Running, job: &Process, gate: &Gate) 
 fn a_healthy_job_survives_a_pause_of_the_wrapper_within_its_lease() {
     let server = Server::start();
     let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = healthy(&server, &nest, &gate);
+    let (run, job) = start_healthy_job(&server, &nest, &gate);
     for _ in 0..3 {
         pause(&[run.wrapper()]);
-        let before = server.redis.calls("pexpire");
-        wait_until("it is extended", SOON, || server.redis.calls("pexpire") > before);
+        wait_for_renewals(&server, 1);
     }
-    never_noticed(&server, run, &job, &gate);
+    assert_undisturbed(&server, run, &job, &gate);
 }
 
 #[test]
 fn a_healthy_job_survives_a_pause_of_wrapper_and_guard_within_its_lease() {
     let server = Server::start();
     let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = healthy(&server, &nest, &gate);
+    let (run, job) = start_healthy_job(&server, &nest, &gate);
     for guard_first in [false, true] {
         let mut both = vec![run.wrapper(), guard_of(&run.wrapper())];
         if guard_first {
             both.reverse();
         }
         pause(&both);
-        let before = server.redis.calls("pexpire");
-        wait_until("it is extended", SOON, || server.redis.calls("pexpire") > before);
+        wait_for_renewals(&server, 1);
     }
-    never_noticed(&server, run, &job, &gate);
+    assert_undisturbed(&server, run, &job, &gate);
 }
 
-/// The guard was stopped while the wrapper was, and only the wrapper is told to go on.
 #[test]
-fn a_wrapper_that_goes_on_lets_its_guard_go_on() {
+fn a_resumed_wrapper_resumes_its_stopped_guard() {
     let server = Server::start();
     let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = healthy(&server, &nest, &gate);
+    let (run, job) = start_healthy_job(&server, &nest, &gate);
     let guard = guard_of(&run.wrapper());
     stop(&run.wrapper());
     stop(&guard);
     run.signal(SIGCONT);
-    wait_until("the guard goes on", SOON, || guard.state() != 'T');
-    never_noticed(&server, run, &job, &gate);
+    wait_until("the guard is resumed", SOON, || guard.state() != 'T');
+    assert_undisturbed(&server, run, &job, &gate);
 }
 
-/// As on a machine that stood still.
+/// Simulates a frozen machine.
 #[test]
 fn a_healthy_job_survives_a_pause_of_everything_within_its_lease() {
     let server = Server::start();
     let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = healthy(&server, &nest, &gate);
+    let (run, job) = start_healthy_job(&server, &nest, &gate);
     pause(&[run.wrapper(), guard_of(&run.wrapper()), job.clone()]);
-    never_noticed(&server, run, &job, &gate);
+    assert_undisturbed(&server, run, &job, &gate);
 }
 
-/// Whoever wakes first, it must not be the job that goes on without a lock.
+/// The job must not keep running without its lock, whichever process resumes first.
 #[test]
-fn a_job_that_wakes_with_everything_after_its_lease_is_ended() {
+fn the_job_is_ended_when_all_processes_resume_after_the_lease() {
     let server = Server::start();
     let nest = Nest::new();
-    let (mut run, tree) = tree(&server, &nest, &["--ttl", TTL], TREE);
+    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
     let guard = guard_of(&run.wrapper());
     stop(&run.wrapper());
     stop(&guard);
     tree.iter().for_each(stop);
-    wait_until("the lease runs out", SOON, || !server.redis.exists(KEY));
+    wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
     for process in tree.iter().chain([&guard, &run.wrapper()]) {
         process.signal(SIGCONT);
     }
     let outcome = run.finish();
-    // Who asks Redis before the job is ended learns it there.
-    let told = ["the lease of lock 'job' ran out, not renewed for ", "lost lock 'job' after "];
-    outcome.check(told.iter().any(|told| outcome.stderr_text().contains(told)), "told why");
+    // The second message appears if a renewal reaches Redis before the job is ended.
+    let reasons = ["the lease of lock 'job' ran out, not renewed for ", "lost lock 'job' after "];
+    outcome.check(
+        reasons.iter().any(|reason| outcome.stderr_text().contains(reason)),
+        "a message with the reason",
+    );
     outcome.any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead));
-    assert!(nest.jobs().is_empty(), "{:?}", nest.jobs());
+    assert_no_job_left(&nest);
 }
 
-/// As a machine that was suspended for a while: whoever wakes first has not killed anybody yet.
+/// Simulates a suspended machine. On resume the deadline is long past, but no KILL has been sent yet.
 #[test]
-fn a_job_is_not_given_up_before_anybody_has_killed_it() {
+fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
     let server = Server::start();
     let nest = Nest::new();
-    let (mut run, tree) = tree(&server, &nest, &["--ttl", TTL], TREE);
+    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
     let hung = Hung::new(&guard_of(&run.wrapper()));
     stop(&run.wrapper());
-    wait_until("the lease runs out", SOON, || !server.redis.exists(KEY));
-    // Longer than a job that was killed may take to disappear: 2 s.
-    stays("nobody runs", Duration::from_millis(2500), || true);
+    wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
+    // Longer than the 2 s that a killed job is given to disappear.
+    stays("wrapper and guard are frozen", Duration::from_millis(2500), || true);
     run.signal(SIGCONT);
     drop(hung);
     let outcome = run.finish();
-    outcome.check(!outcome.stderr_text().contains("does not die"), "it does");
+    outcome.check(!outcome.stderr_text().contains("does not die"), "no report of an unkillable job");
     outcome.any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead), "{tree:?}");
-    assert!(nest.jobs().is_empty(), "{:?}", nest.jobs());
+    assert_no_job_left(&nest);
 }
 
 #[test]
-fn a_guard_that_hangs_past_the_lease_is_replaced_by_the_wrapper() {
+fn the_wrapper_kills_the_job_if_the_guard_hangs_at_the_deadline() {
     let server = Server::start();
     let nest = Nest::new();
-    let (mut run, tree) = tree(&server, &nest, &["--ttl", TTL], TREE);
+    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
     let guard = guard_of(&run.wrapper());
     let hung = Hung::new(&guard);
-    let before = server.redis.calls("pexpire");
-    wait_until("the lease is extended", SOON, || server.redis.calls("pexpire") > before);
+    wait_for_renewals(&server, 1);
     let end = end_of_lease(&server);
     server.pause();
     wait_until("the guard was killed", SOON, || hung.was_killed());
-    // Extended once more at most, between the reading and the pause.
-    dead_before(end + EXTENDED_EVERY, &tree);
-    assert!(nest.jobs().is_empty(), "{:?}", nest.jobs());
+    // At most one renewal can fall between reading `end` and pausing Redis.
+    dead_before(end + RENEWAL_INTERVAL, &tree);
+    assert_no_job_left(&nest);
     run.finish().any_output().expect_status(79);
 }
 
-/// What comes to a wrapper that had children before may be an orphan of theirs: only below the guard are daemons without an
-/// environment known to be the job's.
+/// A process that the wrapper adopts may be an orphan of an inherited child. So a daemon with an empty environment can
+/// be recognised as the job's only while it is below the guard.
 #[test]
-fn a_guard_that_hangs_past_the_lease_leaves_no_daemon_behind_where_there_were_children_before() {
+fn with_a_hung_guard_the_jobs_daemons_die_and_inherited_children_survive() {
     let server = Server::start();
     let nest = Nest::new();
     let line = format!("{WITNESS} & exec redlock-run --ttl {TTL} --key {KEY} sh -c \"$0\"");
@@ -216,7 +222,7 @@ fn a_guard_that_hangs_past_the_lease_leaves_no_daemon_behind_where_there_were_ch
     let witness = witness.expect("a child of the shell that became the wrapper");
     let hung = Hung::new(&guard_of(&run.wrapper()));
     stop(&run.wrapper());
-    wait_until("the lease runs out", SOON, || !server.redis.exists(KEY));
+    wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
     run.signal(SIGCONT);
     wait_until("the guard was killed", SOON, || hung.was_killed());
     run.finish().any_output().expect_status(79);
@@ -228,8 +234,8 @@ fn a_guard_that_hangs_past_the_lease_leaves_no_daemon_behind_where_there_were_ch
 fn a_stopped_job_whose_lock_is_lost_is_continued_to_clean_up() {
     let server = Server::start();
     let nest = Nest::new();
-    // A grace of 2 s, within which the job has only to say a word.
-    let mut run = sh(&server, &["--ttl", "8s"], SAYS_BYE).in_dir(nest.dir()).spawn();
+    // The grace period is 2 s, which is plenty for printing one line.
+    let mut run = sh(&server, &["--ttl", "8s"], PRINTS_BYE_ON_TERM).in_dir(nest.dir()).spawn();
     let job = run.job();
     stop(&job);
     server.redis.tell(&["DEL", KEY]);
@@ -240,21 +246,20 @@ fn a_stopped_job_whose_lock_is_lost_is_continued_to_clean_up() {
 fn a_stopped_job_of_a_killed_wrapper_is_continued_to_clean_up() {
     let server = Server::start();
     let nest = Nest::new();
-    let mut run = sh(&server, &["--ttl", "30s"], SAYS_BYE).in_dir(nest.dir()).spawn();
+    let mut run = sh(&server, &["--ttl", "30s"], PRINTS_BYE_ON_TERM).in_dir(nest.dir()).spawn();
     let job = run.job();
     stop(&job);
     run.signal(SIGKILL);
-    wait_until("it was asked and could answer", SOON, || run.stdout_so_far().ends_with("bye\n"));
+    wait_until("the job has handled TERM", SOON, || run.stdout_so_far().ends_with("bye\n"));
 }
 
 #[test]
 fn a_stopped_job_keeps_its_lock() {
     let server = Server::start();
     let nest = Nest::new();
-    let (run, job) = healthy(&server, &nest, &Gate::new(&server));
+    let (run, job) = start_healthy_job(&server, &nest, &Gate::new(&server));
     stop(&job);
-    let before = server.redis.calls("pexpire");
-    wait_until("it is extended", SOON, || server.redis.calls("pexpire") >= before + 3);
-    assert_eq!(job.state(), 'T', "only a signal of its own may wake it");
-    assert_ne!(run.wrapper().state(), 'T', "the lock is still looked after");
+    wait_for_renewals(&server, 3);
+    assert_eq!(job.state(), 'T', "the job must stay stopped");
+    assert_ne!(run.wrapper().state(), 'T', "the wrapper must keep running");
 }

@@ -1,5 +1,5 @@
-//! Between acquiring and spawning: nothing is started outside a lease, and nothing that was started
-//! is forgotten.
+//! Failures between acquiring the lock and starting the job: no job starts outside its lease, and no process is left
+//! behind.
 
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -17,7 +17,7 @@ use crate::support::{
 };
 
 #[test]
-fn a_wrapper_that_waits_for_the_lock_ends_with_its_guard_not_in_silence() {
+fn a_waiter_whose_guard_is_killed_reports_it_and_runs_nothing() {
     let server = Server::start();
     let nest = Nest::new();
     server.redis.tell(&["SET", KEY, "foreign"]);
@@ -25,32 +25,32 @@ fn a_wrapper_that_waits_for_the_lock_ends_with_its_guard_not_in_silence() {
     guard_of(&run.wrapper()).signal(SIGKILL);
     server.redis.tell(&["DEL", KEY]);
     let outcome = run.finish();
-    // Nothing may run without the guard that was asked for, and the lock is nobody's.
     outcome.check(outcome.stdout_text().is_empty(), "no job without a guard");
-    outcome.check(outcome.code() != Some(0), "no success");
-    outcome.check(outcome.stderr_text().contains("guard"), "a line that says why");
+    outcome.check(outcome.code() != Some(0), "a failure");
+    outcome.check(outcome.stderr_text().contains("guard"), "a message about the guard");
     assert!(!server.redis.exists(KEY));
 }
 
-/// The job's process is there already: the guard is still about to leave the caller's session.
+/// The guard is killed after it has forked the job, just before it leaves the caller's session.
 #[test]
-fn a_guard_that_is_killed_before_the_command_is_executed_is_71() {
-    let name = "a_guard_that_is_killed_before_the_command_is_executed_is_71";
+fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
+    let name = "the_run_exits_71_if_the_guard_is_killed_before_exec";
     let Some(strace) = tools::find(name, "strace") else { return };
     let server = Server::start();
     let nest = Nest::new();
-    // The guard needs five seconds to leave the session, and the job waits for that.
-    let slowly = ["-f", "-qq", "-o", "/dev/null", "-e", "inject=setsid:delay_enter=5000000"];
+    // Delay the guard's setsid() by five seconds. The job waits for it before exec.
+    let delay_setsid = ["-f", "-qq", "-o", "/dev/null", "-e", "inject=setsid:delay_enter=5000000"];
     let program = ["redlock-run", "--url", &server.url(), "--key", KEY, "--", "sleep", "600"];
-    let mut run = Run::of("setsid", [&[strace.to_str().expect("text")][..], &slowly, &program].concat())
-        .in_dir(nest.dir())
-        .spawn();
+    let mut run =
+        Run::of("setsid", [&[strace.to_str().expect("text")][..], &delay_setsid, &program].concat())
+            .in_dir(nest.dir())
+            .spawn();
     let guard = wait_for("a guard", SOON, || {
         proc::descendants(run.wrapper().pid)
             .into_iter()
             .find(|process| proc::name(process.pid).as_deref() == Some("redlock-guard"))
     });
-    wait_until("there is a process for the job, which waits", SOON, || {
+    wait_until("the job is forked and waits", SOON, || {
         proc::children(guard.pid).iter().any(|job| job.state() == 'S')
     });
     guard.signal(SIGKILL);
@@ -58,17 +58,17 @@ fn a_guard_that_is_killed_before_the_command_is_executed_is_71() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// As `pkill redlock-guard` does: until it is executed, the job's process has the guard's name.
+/// `pkill redlock-guard` sends such a signal: until exec, the job's process has the guard's name.
 #[test]
-fn a_signal_to_the_process_that_waits_for_the_lock_is_not_for_the_job() {
-    let name = "a_signal_to_the_process_that_waits_for_the_lock_is_not_for_the_job";
+fn a_signal_to_the_preforked_process_does_not_affect_the_job() {
+    let name = "a_signal_to_the_preforked_process_does_not_affect_the_job";
     let Some(strace) = tools::find(name, "strace") else { return };
     side_by_side(2, |number| {
         let server = Server::start();
         let nest = Nest::new();
-        let slowly = ["-f", "-qq", "-o", "calls", "-e", "inject=setsid:delay_enter=5000000"];
+        let delay_setsid = ["-f", "-qq", "-o", "calls", "-e", "inject=setsid:delay_enter=5000000"];
         let program = ["redlock-run", "--url", &server.url(), "--key", KEY, "echo", "ran"];
-        let line = [&[strace.to_str().expect("text")][..], &slowly, &program].concat();
+        let line = [&[strace.to_str().expect("text")][..], &delay_setsid, &program].concat();
         let mut run = Run::of("setsid", line).in_dir(nest.dir()).spawn();
         let guard = wait_for("the guard is about to leave the session", SOON, || {
             let calls = std::fs::read_to_string(nest.dir().join("calls")).ok()?;
@@ -79,119 +79,121 @@ fn a_signal_to_the_process_that_waits_for_the_lock_is_not_for_the_job() {
     });
 }
 
-/// While its command is still looked for: the lease has nothing to do with it.
+/// The guard is killed while the job searches PATH for its command.
 #[test]
-fn a_guard_that_is_killed_while_the_job_starts_is_not_told_as_a_lost_lease() {
+fn a_guard_killed_while_the_job_starts_is_not_reported_as_a_lost_lease() {
     let server = Server::start();
     let nest = Nest::new();
-    // So many places to look in that it takes some hundredths of a second.
+    // A PATH so long that searching it takes tens of milliseconds.
     let path = "/x:".repeat(40_000) + "/usr/bin:/bin";
     for trial in 0..trials(10) {
         let run = Run::on(&server, ["--key", KEY, "--", "sleep", "600"]).env("PATH", &path);
         let mut run = run.in_dir(nest.dir()).spawn();
         let guard = guard_of(&run.wrapper());
-        wait_until("there is a process for the job", SOON, || !proc::children(guard.pid).is_empty());
+        wait_until("the job is forked", SOON, || !proc::children(guard.pid).is_empty());
         thread::sleep(Duration::from_millis(u64::from(trial % 10)));
         guard.signal(SIGKILL);
         let outcome = run.finish();
         let text = outcome.stderr_text();
-        outcome.check(!text.contains("the lease") && text.contains("guard"), "it was the guard");
+        outcome.check(
+            !text.contains("the lease") && text.contains("guard"),
+            "a message about the guard, not the lease",
+        );
         outcome.check(outcome.code() != Some(79), "no lost lock");
         wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
     }
 }
 
-/// What a job is that says which lock it has and when it started.
-const SAYS_WHEN: &str = "echo $REDLOCK_RUN_TOKEN $(date +%s%N)";
+/// A job that prints its lock token and its start time.
+const PRINTS_TOKEN_AND_TIME: &str = "echo $REDLOCK_RUN_TOKEN $(date +%s%N)";
 
-/// The token that stands at the key.
-fn token_at(server: &Server) -> String {
-    let value = server.redis.get(KEY).expect("a lock");
-    value.split('"').nth(3).expect("the token first").to_string()
+/// The token in the lock's value, if the lock is held.
+fn stored_token(server: &Server) -> Option<String> {
+    server.redis.get(KEY)?.split('"').nth(3).map(String::from)
 }
 
-/// Waits until the lock is taken behind a proxy that holds the reply back.
-fn granted_unheard(server: &Server, options: &[&str]) -> (Proxy, Running) {
+/// Starts a run behind a proxy that delays replies, and waits until Redis has granted the lock.
+fn start_with_delayed_grant(server: &Server, options: &[&str]) -> (Proxy, Running) {
     let proxy = Proxy::on_socket(server);
     proxy.set(Mode::Delay(Duration::from_secs(3600)));
     let mut all = vec!["--ttl", "3s", "--command-timeout", "60s"];
     all.extend(options);
-    let run = sh(server, &all, SAYS_WHEN).env("REDLOCK_RUN_URL", proxy.url()).spawn();
+    let run = sh(server, &all, PRINTS_TOKEN_AND_TIME).env("REDLOCK_RUN_URL", proxy.url()).spawn();
     wait_until("the lock is granted", SOON, || server.redis.exists(KEY));
     (proxy, run)
 }
 
-/// The wrapper is frozen before it reads the reply, and wakes when the lease is over.
+/// The wrapper is stopped before it reads the reply, and resumed after the lease has expired.
 #[test]
-fn a_reply_that_is_read_after_the_lease_starts_nothing() {
+fn a_grant_read_after_the_lease_expired_is_discarded_and_the_run_retries() {
     for options in [&[][..], &["--no-guard"][..]] {
         let server = Server::start();
-        let (proxy, mut run) = granted_unheard(&server, options);
-        let stale = token_at(&server);
+        let (proxy, mut run) = start_with_delayed_grant(&server, options);
+        let stale = stored_token(&server).expect("a lock with a token");
         stop(&run.wrapper());
         proxy.set(Mode::Pass);
-        wait_until("the lease runs out", SOON, || !server.redis.exists(KEY));
+        wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
         run.signal(SIGCONT);
-        // It tries again, and that lock is a good one.
+        // The run retries, and starts the job under a new lease.
         run.wait_for_stdout("\n");
         let outcome = run.finish();
-        let started_under = outcome.stdout_text();
-        outcome.check(!started_under.contains(&stale), "a job under another lock");
+        let stdout = outcome.stdout_text();
+        outcome.check(!stdout.contains(&stale), "a job with a new token");
         outcome.any_output().expect_status(0);
     }
 }
 
-/// The wrapper has said "go" and is frozen; the guard, which hung before that, wakes too late.
+/// The wrapper orders the start and is then stopped. The guard hangs, and reads the order after the lease has expired.
 #[test]
-fn a_guard_that_is_told_to_go_after_the_lease_starts_nothing() {
+fn a_start_order_read_after_the_lease_expired_starts_nothing() {
     let server = Server::start();
-    let (proxy, mut run) = granted_unheard(&server, &[]);
+    let (proxy, mut run) = start_with_delayed_grant(&server, &[]);
     let guard = guard_of(&run.wrapper());
     let hung = Hung::new(&guard);
     proxy.set(Mode::Pass);
-    wait_until("the wrapper has said go", SOON, || supervises(&run.wrapper()));
+    wait_until("the wrapper has ordered the start", SOON, || supervises(&run.wrapper()));
     stop(&run.wrapper());
-    wait_until("the lease runs out", SOON, || !server.redis.exists(KEY));
+    wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
     drop(hung);
-    // The wrapper, still stopped, cannot have prevented it.
-    wait_until("the guard has come to it", SOON, || {
+    // The wrapper is still stopped, so it cannot be what prevents the start.
+    wait_until("the guard has handled the order", SOON, || {
         let jobs = proc::children(guard.pid);
         guard.is_dead() || !jobs.is_empty() && jobs.iter().all(Process::is_dead)
     });
-    assert_eq!(run.stdout_so_far(), "", "a job outside its lease");
+    assert_eq!(run.stdout_so_far(), "", "the job ran outside its lease");
     run.signal(SIGCONT);
     run.finish().stderr_contains("nothing was run").expect_status(79);
 }
 
-/// It is told to stop when it has its group and its signals, and has not found its program yet. It must not
-/// blind the guard, which has to learn of it and end it with the lease.
+/// TSTP arrives after the job has set up its group and signals, while it searches PATH. That must not block the guard,
+/// which has to notice the stop and end the job when the lease ends.
 #[test]
-fn a_job_that_is_stopped_before_it_is_executed_stops_the_run_and_goes_on_with_it() {
-    for ends in [false, true] {
+fn a_job_stopped_before_exec_resumes_with_the_run_or_dies_with_the_lease() {
+    for lease_expires in [false, true] {
         let server = Server::start();
         let nest = Nest::new();
         server.redis.tell(&["SET", KEY, "foreign"]);
-        let places: Vec<String> = (0..3000).map(|number| format!("/nowhere/{number}")).collect();
-        let path = format!("{}:/usr/bin:/bin", places.join(":"));
-        let ttl = if ends { "2s" } else { "30s" };
+        let dirs: Vec<String> = (0..3000).map(|number| format!("/nowhere/{number}")).collect();
+        let path = format!("{}:/usr/bin:/bin", dirs.join(":"));
+        let ttl = if lease_expires { "2s" } else { "30s" };
         let run = sh(&server, &["-v", "--ttl", ttl], "echo ran").in_dir(nest.dir()).env("PATH", path);
         let mut run = run.resumable().spawn();
         run.wait_for_stderr("held by");
         let (wrapper, guard) = (run.wrapper(), guard_of(&run.wrapper()));
         let hung = Hung::new(&guard);
         server.redis.tell(&["DEL", KEY]);
-        wait_until("the wrapper has said go", SOON, || supervises(&wrapper));
+        wait_until("the wrapper has ordered the start", SOON, || supervises(&wrapper));
         run.signal(SIGTSTP);
         drop(hung);
         wait_until("the run is stopped", SOON, || wrapper.state() == 'T');
         let job = proc::children(guard.pid).remove(0);
         assert_eq!(job.state(), 'T');
-        if ends {
-            wait_until("the lease ends it", SOON, || job.is_dead());
+        if lease_expires {
+            wait_until("the job dies at the end of the lease", SOON, || job.is_dead());
         }
         run.signal(SIGCONT);
         let outcome = run.finish();
-        if ends {
+        if lease_expires {
             outcome.any_output().expect_status(79);
         } else {
             outcome.stdout("ran\n").stderr_contains("held by").expect_status(0);
@@ -199,75 +201,74 @@ fn a_job_that_is_stopped_before_it_is_executed_stops_the_run_and_goes_on_with_it
     }
 }
 
-/// Freezes at random moments of the first milliseconds, in which a run starts, acquires and
-/// spawns: there is no condition that would hit each of the moments between.
+/// Stops the wrapper at different times in its first milliseconds, while it starts, acquires the lock and spawns the
+/// job. The test sleeps because these steps offer no condition to wait for.
 #[test]
 fn a_freeze_at_any_moment_starts_no_job_outside_its_lease() {
     let server = Server::start();
     for number in 0..40_u32 {
-        let guarded: &[&str] = if number % 3 == 0 { &["--no-guard"] } else { &[] };
-        let options = [&["--ttl", "200ms"][..], guarded].concat();
-        let mut run = sh(&server, &options, SAYS_WHEN).spawn();
-        // Spread over 15 ms, within which a run on an idle machine has spawned its job.
+        let guard_option: &[&str] = if number % 3 == 0 { &["--no-guard"] } else { &[] };
+        let options = [&["--ttl", "200ms"][..], guard_option].concat();
+        let mut run = sh(&server, &options, PRINTS_TOKEN_AND_TIME).spawn();
+        // The trials cover 15 ms, enough for a run on an idle machine to spawn its job.
         thread::sleep(Duration::from_micros(375) * number);
         run.signal(SIGSTOP);
-        let lock = server.redis.try_query::<Option<String>>(&["GET", KEY]).expect("an answer");
-        let granted = lock.map(|_| (token_at_or_none(&server), end_of_lease(&server)));
-        wait_until("no lease lasts", SOON, || !server.redis.exists(KEY));
+        let lock = server.redis.try_query::<Option<String>>(&["GET", KEY]).expect("a reply");
+        let granted = lock.map(|_| (stored_token(&server), end_of_lease(&server)));
+        wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
         run.signal(SIGCONT);
         let outcome = run.finish();
-        let said = outcome.stdout_text();
-        if let (Some((Some(token), end)), Some((under, when))) = (granted, said.trim().split_once(' ')) {
-            let when = SystemTime::UNIX_EPOCH + Duration::from_nanos(when.parse().expect("nanoseconds"));
-            let outside = under == token && when >= end;
+        let stdout = outcome.stdout_text();
+        if let (Some((Some(token), end)), Some((job_token, started_at))) =
+            (granted, stdout.trim().split_once(' '))
+        {
+            let started_at =
+                SystemTime::UNIX_EPOCH + Duration::from_nanos(started_at.parse().expect("nanoseconds"));
+            let outside = job_token == token && started_at >= end;
             outcome.check(!outside, "no job that starts outside its lease");
         }
         let code = outcome.code();
-        // Its own end, or the lease was over before or while it ran.
+        // 0 if the job finished; 79 if the lease expired before or while it ran.
         outcome.check(code == Some(0) || code == Some(79), "0 or 79");
     }
 }
 
-fn token_at_or_none(server: &Server) -> Option<String> {
-    server.redis.get(KEY)?.split('"').nth(3).map(String::from)
-}
-
-/// As [`a_freeze_at_any_moment_starts_no_job_outside_its_lease`], with a kill.
+/// Like [`a_freeze_at_any_moment_starts_no_job_outside_its_lease`], but with KILL.
 #[test]
-fn a_kill_of_the_wrapper_at_any_moment_leaves_nothing_that_runs() {
+fn killing_the_wrapper_at_any_moment_leaves_no_process_behind() {
     side_by_side(60, |number| {
         let server = Server::start();
         let nest = Nest::new();
         let script = "trap '' TERM; (setsid tail -f /dev/null &) ; exec tail -f /dev/null";
         let run = sh(&server, &["--ttl", "1s"], script).in_dir(nest.dir()).spawn();
-        // A little later each time: the moments between two system calls have no condition.
+        // A little later in each trial: there is no condition to wait for between two system calls.
         thread::sleep(Duration::from_micros(250) * number);
         run.wrapper().signal(SIGKILL);
-        wait_until("no lease lasts", SOON, || !server.redis.exists(KEY));
-        // A job that began in the last moment may be seen for as long as it takes to die.
+        wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
+        // A job that started at the last moment needs some time to die.
         let left: Vec<Process> = nest.jobs();
         dead_before(SystemTime::now() + Duration::from_millis(100), &left);
-        // The guard, too, which may have been forked in the last moment.
-        wait_until("nothing is left", SOON, || nest.processes().is_empty());
+        // This includes a guard that was forked at the last moment.
+        wait_until("no process is left", SOON, || nest.processes().is_empty());
     });
 }
 
 #[test]
-fn a_kill_of_the_guard_at_any_moment_leaves_nothing_that_runs() {
+fn killing_the_guard_at_any_moment_leaves_no_process_behind() {
     let server = Server::start();
     for number in 0..40_u32 {
         let nest = Nest::new();
         let script = "trap '' TERM; (setsid tail -f /dev/null &) ; exec tail -f /dev/null";
         let mut run = sh(&server, &["--ttl", "5s"], script).in_dir(nest.dir()).spawn();
         let guard = guard_of(&run.wrapper());
-        // A little later each time: the moments between two system calls have no condition.
+        // A little later in each trial: there is no condition to wait for between two system calls.
         thread::sleep(Duration::from_micros(250) * number);
         guard.signal(SIGKILL);
         let outcome = run.finish();
-        outcome.check(outcome.code() != Some(0), "no success");
-        outcome.check(outcome.stderr_text().contains("guard"), "a line that says why");
+        outcome.check(outcome.code() != Some(0), "a failure");
+        outcome.check(outcome.stderr_text().contains("guard"), "a message about the guard");
         assert!(nest.processes().is_empty(), "killed after {number} × 250 µs: {:?}", nest.processes());
-        assert!(!server.redis.exists(KEY), "released");
+        assert!(!server.redis.exists(KEY), "the lock must be released");
     }
 }
 
