@@ -275,3 +275,27 @@ fn status_reports_the_state_of_the_majority() {
     servers[1..].iter().for_each(Server::pause);
     status().finish().stderr_contains("too few nodes answer").expect_status(69);
 }
+
+/// Redis reads only the first 16 KiB from a client that has gone. If those end between an attempt and its release, the
+/// lock stays on that node.
+#[test]
+fn a_waiter_leaves_no_lock_on_a_node_that_was_stalled() {
+    for url in [Server::url, Server::tcp_url] {
+        let servers = servers(3);
+        for server in &servers[..2] {
+            server.redis.tell(&["SET", KEY, "foreign"]);
+        }
+        let stalled = &servers[2];
+        stalled.pause();
+        let urls = servers.iter().map(url).collect::<Vec<_>>().join(" ");
+        let mut waiter = run_on(&urls, &["-q", "--ttl", "60s"], "true").spawn();
+        wait_until("several attempts were made", SOON, || servers[0].redis.calls("eval") >= 10);
+        waiter.signal(SIGTERM);
+        waiter.finish().any_output().expect_signal(SIGTERM);
+        stalled.resume();
+        wait_until("the node has dropped the waiter's connections", SOON, || {
+            stalled.redis.query::<String>(&["CLIENT", "LIST"]).lines().count() == 1
+        });
+        assert!(stalled.redis.calls("eval") >= 2 && !stalled.redis.exists(KEY), "{urls}");
+    }
+}

@@ -340,8 +340,7 @@ impl Connection {
         let database = self.location.address.database;
         if database != 0 {
             session.ask_for(Pending::Database, redis::cmd("SELECT").arg(database));
-            let limit = self.outgoing.as_ref().map_or(BootTime::NEVER, |outgoing| outgoing.limit);
-            self.step = (now, limit.min(now + self.timeouts.command));
+            self.step = (now, now + self.timeouts.command);
         }
         Ok(session)
     }
@@ -349,9 +348,12 @@ impl Connection {
     fn send(&mut self, now: BootTime) {
         let State::Session(session) = &mut self.state else { return };
         // If the database cannot be selected, the request must not be sent: it would lock in database 0.
-        if !session.awaits(&Pending::Database)
-            && let Some(outgoing) = self.outgoing.take()
-        {
+        let must_wait = |outgoing: &&Outgoing| {
+            session.awaits(&Pending::Database) || outgoing.effect == Effect::Sets && session.has_backlog()
+        };
+        if let Some(outgoing) = self.outgoing.as_ref().filter(must_wait) {
+            self.step.1 = self.step.1.min(outgoing.limit);
+        } else if let Some(outgoing) = self.outgoing.take() {
             for release in self.unsent.drain(..) {
                 session.ask(&release, Pending::Request { round: NO_ROUND, sent_at: now, sets: false });
             }

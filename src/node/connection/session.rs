@@ -100,6 +100,12 @@ impl Session {
         self.pending.iter().any(|pending| matches!(pending, Pending::Request { sets: true, .. }))
     }
 
+    /// Whether a request that sets the key must wait for earlier replies. If we exit while a server is stalled, it
+    /// reads only the first 16 KiB: three scripts. The release has to be among them.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.pending.iter().filter(|pending| matches!(pending, Pending::Request { .. })).count() > 1
+    }
+
     /// Whether Redis may have executed a request whose reply or replica confirmation is still pending.
     pub(super) fn may_have_asked(&self) -> bool {
         let has_asked = self.pending.iter().any(|pending| matches!(pending, Pending::Request { .. }));
