@@ -130,7 +130,7 @@ pub fn tick_is_done(
     verbose: bool,
 ) -> Option<String> {
     let ago = Duration::from_millis(requested_at.saturating_sub(tick_record.tick.requested_at));
-    let program = quote(tick_record.holder.program.as_bytes());
+    let program = quote(tick_record.holder.job());
     let holder = escape(tick_record.holder.holder.as_bytes());
     // Hosts may be some time apart. A larger gap is reported, because a clock may be wrong.
     (verbose || ago > period.apart().max(period.length() / 4)).then(|| {
@@ -139,12 +139,11 @@ pub fn tick_is_done(
 }
 
 /// The error when a different command has completed this tick: with a shared key, one of the two would never run.
-pub fn tick_of_another(key: &Key, program: &str, tick_record: &TickRecord) -> String {
-    let (theirs, holder) =
-        (quote(tick_record.holder.program.as_bytes()), escape(tick_record.holder.holder.as_bytes()));
+pub fn tick_of_another(key: &Key, ours: &Holder, tick_record: &TickRecord) -> String {
+    let (theirs, holder) = (quote(tick_record.holder.job()), escape(tick_record.holder.holder.as_bytes()));
     let difference =
-        if tick_record.holder.program == program { "with other arguments" } else { "another command" };
-    let (key_text, program) = (escape(key.as_bytes()), escape(program.as_bytes()));
+        if ours.runs_same_program(&tick_record.holder) { "with other arguments" } else { "another command" };
+    let (key_text, program) = (escape(key.as_bytes()), escape(ours.job()));
     let fact = format!("{holder} already ran {theirs} ({difference}) under lock {key} for this tick");
     let own = format!("redlock-run --once-per … -k OTHER -- redlock-run -k {key_text} -- {program}");
     let changed = "if you just edited this line, leave --once-per out to run it now";

@@ -283,6 +283,31 @@ fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
     assert_eq!(nest.read("ran").lines().count(), 1);
 }
 
+fn attribute_tick_to_another_host(server: &Server) {
+    let host = nix::unistd::gethostname().expect("a name").to_string_lossy().into_owned();
+    let tick_record = server.redis.get("job:tick").expect("a tick record");
+    server.redis.tell(&["SET", "job:tick", &tick_record.replace(&format!("@{host}"), "@elsewhere")]);
+}
+
+#[test]
+fn jobs_behind_a_launcher_are_told_apart_by_their_own_names() {
+    let server = Server::start();
+    let run = |job: &str| {
+        let line = format!("--once-per 1h --key {KEY} -- timeout -k 5 1h nice env PASSWORD=/bin/sh {job}");
+        Run::on(&server, line.split(' ')).finish()
+    };
+    run("true here").expect_status(0);
+    attribute_tick_to_another_host(&server);
+    run("true there").expect_status(0);
+    run("false").stderr_contains("already ran 'true' (another command)").expect_status(78);
+
+    // Older versions store and compare only the launcher.
+    let tick_record = server.redis.get("job:tick").expect("a tick record");
+    assert!(tick_record.contains(r#""program":"timeout","launches":"true","#), "{tick_record}");
+    server.redis.tell(&["SET", "job:tick", &tick_record.replace(r#""launches":"true","#, "")]);
+    run("true there").expect_status(0);
+}
+
 /// Arguments differ with `$(hostname)` or `$(date)`, and while a changed crontab is rolled out. An error would make
 /// every other host send mail on every tick.
 #[test]
@@ -292,9 +317,7 @@ fn different_arguments_on_another_host_count_as_the_same_command() {
         sh(&server, &[&["--once-per", "1h"], options].concat(), script).finish()
     };
     run(&[], "true # here").expect_status(0);
-    let host = nix::unistd::gethostname().expect("a name").to_string_lossy().into_owned();
-    let tick_record = server.redis.get("job:tick").expect("a mark");
-    server.redis.tell(&["SET", "job:tick", &tick_record.replace(&format!("@{host}"), "@elsewhere")]);
+    attribute_tick_to_another_host(&server);
     run(&[], "true # there").expect_status(0);
     run(&["-v"], "true # there").stderr_contains("the arguments differ between hosts").expect_status(0);
     let other = ["--once-per", "1h", "--key", KEY, "echo", "ran"];

@@ -14,6 +14,9 @@ use std::path::{Path, PathBuf};
 /// Where execvp(3) looks when there is no PATH.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
+/// Programs that only run another one, which is the job as its user knows it.
+const LAUNCHERS: [&str; 7] = ["chronic", "env", "ionice", "nice", "nohup", "systemd-cat", "timeout"];
+
 /// Why a command cannot be started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CannotRun {
@@ -125,6 +128,17 @@ fn check(path: &Path) -> Result<(), CannotRun> {
         Ok(file) if !file.is_file() => Err(CannotRun::NotExecutable("not a regular file")),
         Ok(_) => access(path, AccessFlags::X_OK).map_err(|errno| CannotRun::from_errno(errno as i32)),
     }
+}
+
+/// If `command` begins with a launcher, returns the first other word that names an executable file. This skips the
+/// launcher's own arguments, which may contain secrets.
+pub(super) fn launched_program(command: &[OsString]) -> Option<String> {
+    let is_launcher = |word: &OsString| LAUNCHERS.contains(&base_name(word).as_str());
+    command.first().filter(|first| is_launcher(first))?;
+    // In `systemd-cat -p info -t mail`, the values happen to be names of programs.
+    let words = command.windows(2).filter(|pair| pair[0] != "-p" && pair[0] != "-t").map(|pair| &pair[1]);
+    let is_program = |word: &&OsString| !word.as_bytes().contains(&b'=') && look_up(word).is_ok();
+    words.filter(|word| !is_launcher(word)).find(is_program).map(|word| base_name(word))
 }
 
 pub(super) fn base_name(command: &OsStr) -> String {

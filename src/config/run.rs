@@ -1,6 +1,6 @@
 //! All settings of a run, and the rules that span several of them.
 
-use super::command::{base_name, check_command};
+use super::command::{base_name, check_command, launched_program};
 use super::lock::{holder, key, note, slots, ttl, wait_limit};
 use super::server::nodes;
 use super::values::{Result, optional_duration, variable};
@@ -82,7 +82,8 @@ impl RunConfig {
         }
         check_command(&command)?;
         let holder = holder(&base_name(&command[0]), note.as_deref());
-        let holder = Holder { slots: (slots > 1).then_some(slots), ..holder };
+        let holder =
+            Holder { slots: (slots > 1).then_some(slots), launches: launched_program(&command), ..holder };
         let command_number = fingerprint(command.iter().map(|word| word.as_bytes()));
         let argv = command.into_iter().map(|word| CString::new(word.into_vec()));
         let argv: Result<Vec<_>, _> = argv.collect();

@@ -28,6 +28,9 @@ pub struct Holder {
     /// Base name of the command.
     #[serde(default)]
     pub program: String,
+    /// Base name of the program that a launcher runs: `backup` in `timeout 1h backup`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub launches: Option<String>,
     /// When the lock was acquired, by the holder's clock: RFC 3339 in UTC.
     #[serde(default)]
     pub since: String,
@@ -58,12 +61,13 @@ pub struct LockValue {
 }
 
 impl Holder {
-    /// Facts about this run, collected by `holder` in `src/config/lock.rs`. Names are cut so that the value stays under [`LONGEST_VALUE`].
+    /// Facts about this run, collected by `holder` in `src/config/lock.rs`. Long names are truncated.
     pub fn new(user: &str, host: &str, pid: u32, program: &str, note: Option<&str>) -> Self {
         Self {
             holder: format!("{}@{}", cut(user, LONGEST_NAME), cut(host, LONGEST_NAME)),
             pid,
             program: cut(program, LONGEST_NAME),
+            launches: None,
             since: String::new(),
             note: note.map(|note| cut(note, LONGEST_NOTE)),
             slots: None,
@@ -78,6 +82,9 @@ impl Holder {
         value.holder.since = DateTime::<Utc>::from(now).to_rfc3339_opts(SecondsFormat::Millis, true);
         loop {
             let text = serde_json::to_vec(&value).unwrap_or_default();
+            if text.len() > LONGEST_VALUE && value.holder.launches.take().is_some() {
+                continue;
+            }
             match &mut value.holder.note {
                 // Only a long note of wide or escaped characters comes here.
                 Some(note) if text.len() > LONGEST_VALUE => *note = cut(note, note.chars().count() * 3 / 4),
@@ -98,10 +105,21 @@ impl Holder {
         self.holder.rsplit_once('@').map_or("", |(_, host)| host)
     }
 
+    /// The job's name in messages.
+    pub fn job(&self) -> &[u8] {
+        self.launches.as_ref().unwrap_or(&self.program).as_bytes()
+    }
+
+    /// Compares `launches` only if both have it, since older versions do not store it.
+    pub fn runs_same_program(&self, other: &Self) -> bool {
+        let launched = self.launches.as_ref().zip(other.launches.as_ref());
+        launched.map_or(self.program == other.program, |(ours, theirs)| ours == theirs)
+    }
+
     /// The holder for messages: `ci@runner-7 (pid 4211, deploy.sh)`.
     pub fn describe(&self) -> String {
         let holder = escape(self.holder.as_bytes());
-        format!("{holder} (pid {}, {})", self.pid, escape(self.program.as_bytes()))
+        format!("{holder} (pid {}, {})", self.pid, escape(self.job()))
     }
 
     /// Truncates `since` to whole seconds: jq's `fromdate` and strptime(3) accept no fraction.
@@ -174,6 +192,7 @@ mod tests {
         for wide in ["\u{1}", "\"", "ä", "𝄞"] {
             let long = wide.repeat(5000);
             let huge = Holder::new(&long, &long, u32::MAX, &long, Some(&long));
+            let huge = Holder { launches: Some(long), ..huge };
             assert!(huge.new_attempt(SystemTime::now()).text().len() <= LONGEST_VALUE);
         }
     }

@@ -238,7 +238,7 @@ impl<'a> RunReport<'a> {
     }
 
     fn program(&self) -> String {
-        format!("{} (pid {})", quote(self.config.options.holder.program.as_bytes()), self.job)
+        format!("{} (pid {})", quote(self.config.options.holder.job()), self.job)
     }
 
     /// What a loss means for the job.

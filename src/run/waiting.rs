@@ -165,7 +165,7 @@ impl<'a> Waiting<'a> {
     fn give_up(&self, why: &Fault) -> Ending {
         let away = self.away.map(|since| since.elapsed()).filter(|away| *away >= Duration::from_secs(1));
         let lasted = away.map(|away| format!(" for {}", show(away))).unwrap_or_default();
-        let program = quote(self.config.options.holder.program.as_bytes());
+        let program = quote(self.config.options.holder.job());
         say(&self.fault(why, &format!("{lasted}; {program} was not run")));
         status(why.kind).into()
     }
@@ -246,8 +246,8 @@ fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) ->
     let differs = tick_record.command != config.command_number;
     // If another host ran the same program with other arguments, assume the same crontab line: it may contain
     // $(hostname), or a change is being rolled out. If this host did, two lines share the key and one would never run.
-    if differs && (ours.program != theirs.program || ours.host() == theirs.host()) {
-        say(&tick_of_another(config.options.key(), &ours.program, tick_record));
+    if differs && (!ours.runs_same_program(theirs) || ours.host() == theirs.host()) {
+        say(&tick_of_another(config.options.key(), ours, tick_record));
         return ExitStatus::Config.into();
     }
     let verbose = config.verbosity == Verbosity::Verbose;
