@@ -174,6 +174,17 @@ fn unbounded_waits_unmatched_patterns_and_forcing_several_locks_exit_64() {
     assert_eq!(server.redis.query::<u64>(&["DBSIZE"]), 0);
 }
 
+#[test]
+fn acquiring_only_the_first_of_several_slots_prints_a_warning() {
+    let server = Server::start();
+    run(&server, &["--slots", "4", "--key", "import", "true"]).expect_status(0);
+    run(&server, &["acquire", "--ttl", "1h", "import"])
+        .any_output()
+        .stderr_contains("has 4 slots, and only the first was taken")
+        .stderr_contains("acquire 'import*'")
+        .expect_status(0);
+}
+
 /// The job has run only once, so only one of its slots has been used.
 #[test]
 fn a_job_with_slots_is_paused_in_all_of_them() {

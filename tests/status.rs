@@ -111,6 +111,7 @@ fn a_thousand_locks_with_the_longest_names_are_listed() {
 fn a_free_lock_with_a_question_mark_in_its_name_exits_1() {
     let server = Server::start();
     status(&server, &["what?"]).stdout("what?\tfree\t-\n").expect_status(1);
+    status(&server, &["--slots", "2", "what?"]).stdout_contains("what?:slot:2\tfree").expect_status(1);
     server.redis.tell(&["SET", "what?", "foreign"]);
     status(&server, &["what?"]).stdout_contains("what?\theld by another tool").expect_status(0);
     status(&server, &["no-such-*"]).expect_status(0);

@@ -1,6 +1,6 @@
 //! `acquire`: takes locks that span several steps of a script or CI job, and so outlive this process.
 
-use super::names::{Matches, find, read};
+use super::names::{Matches, find, first_of_slots, read};
 use super::signals::UntilSignal;
 use super::stdout::write;
 use crate::cli::AcquireArgs;
@@ -65,6 +65,10 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
             printed.context("cannot write to standard output")?;
             if names.may_be_several() {
                 tell(keys.len(), token, names.has_patterns());
+            } else if let Some(count) = first_of_slots(&mut nodes, &keys[0], &mut signals) {
+                let pattern = quote(&[keys[0].as_bytes(), b"*"].concat());
+                let hint = messages::hint(&format!("to hold them all, acquire {pattern} with --wait TIME"));
+                say(&format!("lock {} has {count} slots, and only the first was taken\n{hint}", keys[0]));
             }
             Ok(ExitStatus::Success.into())
         }

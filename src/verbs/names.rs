@@ -9,6 +9,7 @@ use crate::node::{Fault, Interrupt, Interrupted, Nodes};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 /// How many slots to probe if the first is unused: a run starts at a random slot.
 pub(super) const LIKELY_SLOTS: u32 = 10;
@@ -75,7 +76,7 @@ pub(super) fn find<'a>(
     for key in keys.clone().iter().filter(|_| names.may_be_several()) {
         let lock = key.without_slot();
         if counted.insert(lock.clone()) {
-            match count_slots(nodes, key, interrupt)? {
+            match count_slots(nodes, key, BootTime::NEVER, interrupt)? {
                 Ok(count) => keys.extend((1..=count).map(|number| lock.slot(number))),
                 Err(fault) => return Ok(Err(fault)),
             }
@@ -84,16 +85,24 @@ pub(super) fn find<'a>(
     Ok(Ok(Matches { keys: keys.into_iter().collect(), unmatched }))
 }
 
+/// The number of slots, if `key` is the first of several. It only serves a hint, so slow nodes get little time.
+pub(super) fn first_of_slots(nodes: &mut Nodes, key: &Key, interrupt: &mut dyn Interrupt) -> Option<u32> {
+    let limit = BootTime::now() + Duration::from_millis(500);
+    let count = (*key == key.without_slot()).then(|| count_slots(nodes, key, limit, interrupt))?;
+    count.ok()?.ok().filter(|count| *count > 1)
+}
+
 /// The number of slots of the lock that `key` belongs to, as recorded by a running or finished job.
-pub(super) fn count_slots(
+fn count_slots(
     nodes: &mut Nodes,
     key: &Key,
+    limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<u32, Fault>, Interrupted> {
     let mut last_held = 1;
     for number in 1..=LIKELY_SLOTS {
         let slot = if number == 1 { key.clone() } else { key.without_slot().slot(number) };
-        let found = match inspect(nodes, &slot, &[SideKey::Last], BootTime::NEVER, interrupt)? {
+        let found = match inspect(nodes, &slot, &[SideKey::Last], limit, interrupt)? {
             Ok(found) => found,
             Err(fault) if fault.kind.is_temporary() => return Ok(Err(fault)),
             // This user may not use slots.

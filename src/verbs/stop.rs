@@ -3,7 +3,7 @@
 //! It sets a stop flag in the lock's value. The holder sees the flag and signals its job. Each poll sets the flag
 //! again, since a failover or a restored node may have lost it.
 
-use super::names::count_slots;
+use super::names::first_of_slots;
 use super::signals::UntilSignal;
 use crate::cli::StopArgs;
 use crate::clock::BootTime;
@@ -62,10 +62,7 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
         }
     });
     let has_answered = matches!(outcome, Ok(Ending::Code(0 | 1)));
-    if has_answered
-        && key == key.without_slot()
-        && let Ok(Ok(count @ 2..)) = count_slots(&mut nodes, &key, &mut signals)
-    {
+    if has_answered && let Some(count) = first_of_slots(&mut nodes, &key, &mut signals) {
         say(&format!("lock {key} has {count} slots, and this was the first; the next is {}", key.slot(2)));
     }
     Ok(outcome.unwrap_or_else(|Interrupted| signals.ending()))

@@ -15,8 +15,8 @@ use std::os::unix::ffi::OsStrExt;
 pub(super) enum Wanted {
     /// Exact keys and the value of `--slots`. Without `--slots`, each lock's recorded slot count is used.
     Keys(Vec<Key>, Option<u32>),
-    /// All locks that match one of these patterns.
-    Patterns(Vec<Vec<u8>>),
+    /// All locks that match one of these patterns. `--slots` applies only if a pattern turns out to be a key.
+    Patterns(Vec<Vec<u8>>, Option<u32>),
 }
 
 impl Wanted {
@@ -24,19 +24,20 @@ impl Wanted {
         let is_pattern =
             |name: &std::ffi::OsString| name.as_bytes().iter().any(|byte| matches!(byte, b'*' | b'?'));
         if args.keys.is_empty() {
-            return Ok(Self::Patterns(vec![b"*".to_vec()]));
+            return Ok(Self::Patterns(vec![b"*".to_vec()], None));
         }
+        let slots = args.slots.as_deref().map(|slots| config::slots(Some(slots))).transpose()?;
         if args.keys.iter().any(is_pattern) {
-            return Ok(Self::Patterns(args.keys.iter().map(|name| name.as_bytes().to_vec()).collect()));
+            let patterns = args.keys.iter().map(|name| name.as_bytes().to_vec());
+            return Ok(Self::Patterns(patterns.collect(), slots));
         }
         let keys = args.keys.iter().map(|key| config::existing_key(key));
-        let slots = args.slots.as_deref().map(|slots| config::slots(Some(slots))).transpose()?;
         Ok(Self::Keys(keys.collect::<Result<_, _>>()?, slots))
     }
 
     /// A lock's name may contain `?`, so a single such name counts as a pattern only if it matches a different lock.
     pub(super) fn resolve(self, nodes: &mut Nodes) -> Self {
-        if let Self::Patterns(patterns) = &self
+        if let Self::Patterns(patterns, slots) = &self
             && let [name] = patterns.as_slice()
             && !name.contains(&b'*')
             && let Ok(key) = Key::new(name.clone())
@@ -44,7 +45,7 @@ impl Wanted {
                 .expect("not interruptible")
                 .is_ok_and(|found| found.iter().all(|one| *one == key))
         {
-            return Self::Keys(vec![key], None);
+            return Self::Keys(vec![key], *slots);
         }
         self
     }
@@ -63,7 +64,7 @@ impl Wanted {
                     |key: &Key| Ok(Lock { slots: slots(key, *given, &mut inspect_slot)?, key: key.clone() });
                 keys.iter().map(lock).collect()
             }
-            Self::Patterns(patterns) => {
+            Self::Patterns(patterns, _) => {
                 let mut found = BTreeSet::new();
                 for pattern in patterns {
                     found.extend(list(nodes, pattern, &mut Never).expect("not interruptible")?);
