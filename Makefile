@@ -78,7 +78,7 @@ compat: compiler ## hold the program against the released ones, which are built 
 	@scripts/compat $(ARGS)
 
 .PHONY: fuzz
-fuzz: compiler ## changed inputs for whatever reads what others have written; TIME=… seconds, SEED, TARGET
+fuzz: compiler ## feed mutated inputs to our parsers; TIME=… seconds, SEED, PARSER
 	cargo test --locked --release --test fuzz
 
 .PHONY: check

@@ -82,6 +82,7 @@ fn one_dead_node_of_three_warns_and_a_duplicate_node_exits_78() {
 #[test]
 fn json_has_one_object_for_each_finding() {
     let outcome = check(&healthy(), &["--json"]);
+    outcome.check(outcome.stdout_text().lines().count() > 1, "several findings");
     for line in outcome.stdout_text().lines() {
         let finding: Value = serde_json::from_str(line).expect("an object");
         assert_eq!(finding["verdict"], "ok", "{line}");

@@ -90,8 +90,11 @@ fn acquire_and_release_retry_while_the_hash_slot_migrates() {
     waiter.job();
 
     start_migration();
+    source.tell(&["CONFIG", "RESETSTAT"]);
     waiter.signal(SIGTERM);
-    wait_until("the release is refused", SOON, || source.exists(KEY) && source.calls("eval") > 2);
+    wait_until("the release is refused", SOON, || {
+        source.query::<String>(&["INFO", "errorstats"]).contains("TRYAGAIN")
+    });
     stays("the run retries the release", Duration::from_millis(500), || waiter.status().is_none());
     cancel_migration();
     waiter.finish().any_output().expect_signal(SIGTERM);

@@ -213,7 +213,7 @@ fn an_outage_while_waiting_is_reported_only_once() {
     run.wait_for_stderr("cannot reach");
     let before = run.stderr_so_far();
     // The run keeps retrying for these two seconds, and must not repeat the message.
-    stays("still waiting", Duration::from_secs(2), || true);
+    stays("still waiting", Duration::from_secs(2), || run.status().is_none());
     let new = run.stderr_so_far()[before.len()..].matches("cannot reach").count();
     assert_eq!(new, 0, "{}", run.stderr_so_far());
     server.start_again();

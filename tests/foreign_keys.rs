@@ -87,7 +87,7 @@ fn a_list_at_the_wake_key_is_kept_while_others_wait_for_the_lock() {
         let mut waiter = sh(&server, &["-v", "-w", "60s"], "echo mine").spawn();
         waiter.wait_for_stderr("held by");
         // Long enough for the waiter to retry.
-        stays("waiting", Duration::from_secs(1), || true);
+        stays("waiting", Duration::from_secs(1), || waiter.status().is_none());
         assert_kept(&server, list);
         holder.signal(Signal::SIGTERM);
         waiter.wait_for_stdout("mine\n");

@@ -85,7 +85,7 @@ fn a_job_that_ignores_term_is_killed_after_the_grace_period() {
     let server = Server::start();
     let mut run = start_job(&server, &[], IGNORES_TERM);
     server.redis.tell(&["DEL", KEY]);
-    run.finish().any_output().within(Duration::from_secs(15)).expect_status(79);
+    run.finish().any_output().stderr_contains("SIGKILL").within(Duration::from_secs(15)).expect_status(79);
     assert!(run.processes().is_empty());
 }
 
@@ -100,7 +100,7 @@ fn a_job_that_cleans_up_within_the_grace_period_is_not_killed() {
     run.finish()
         .stdout_contains("clean")
         .stderr_contains("lost lock 'job'")
-        .stderr_contains("5")
+        .stderr_contains("status 5")
         .expect_status(79);
 }
 

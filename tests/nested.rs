@@ -29,7 +29,7 @@ fn holders(server: &Server) -> usize {
 #[test]
 fn three_nested_runs_share_the_lock_and_its_fencing_token() {
     let server = Server::start();
-    let print_token = "echo $REDLOCK_RUN_FENCING_TOKEN";
+    let print_token = "printenv REDLOCK_RUN_FENCING_TOKEN";
     let script = format!(
         "{print_token}; redlock-run -n -k {KEY} -c '{print_token}; redlock-run -n -k {KEY} -c \"{print_token}\"'"
     );

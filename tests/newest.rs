@@ -5,7 +5,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use nix::sys::signal::Signal::SIGKILL;
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::rng::Rng;
@@ -94,21 +94,17 @@ fn an_older_run_is_skipped_with_status_0_and_names_the_newer_one() {
 }
 
 #[test]
-fn of_two_waiters_the_newer_runs_and_the_older_exits_0() {
+fn an_older_waiter_is_skipped_if_a_newer_run_starts_first() {
     let server = Server::start();
     let holder = holding(&server, &["--newest", "1"]);
     let mut older = sh(&server, &["--newest", "2"], "echo older").spawn();
     wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
+    older.signal(SIGSTOP);
     let mut newer = sh(&server, &["--newest", "3"], "echo newer").spawn();
-    wait_until("both wait", SOON, || server.waiters() == 2);
     drop(holder);
     newer.finish().stdout("newer\n").expect_status(0);
-    let older = older.finish();
-    older.check(
-        older.stdout_text().is_empty() || older.stdout_text() == "older\n",
-        "the older job's output, or none",
-    );
-    older.any_output().expect_status(0);
+    older.signal(SIGCONT);
+    older.finish().stderr_contains("started a newer run (3)").expect_status(0);
 }
 
 #[test]

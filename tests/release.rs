@@ -21,6 +21,7 @@ fn the_key_is_gone_when_the_run_has_ended() {
 fn the_wake_up_of_a_release_expires_within_one_second() {
     let server = Server::start();
     Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
+    assert_eq!(server.redis.calls("rpush"), 1);
     let ttl_ms = server.redis.pttl("job:wake");
     // -2 means that it has already expired, which happens if the machine stalls for a second.
     assert!((-2..=1000).contains(&ttl_ms) && ttl_ms != -1, "{ttl_ms}");

@@ -276,7 +276,7 @@ fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
     assert!(!nest.has("overlaps"), "two jobs overlapped");
     let tokens: Vec<u64> =
         nest.read("tokens").lines().map(|token| token.parse().expect("a number")).collect();
-    assert!(tokens.is_sorted(), "fencing tokens decreased: {tokens:?}");
+    assert!(tokens.is_sorted_by(|a, b| a < b), "fencing tokens did not grow: {tokens:?}");
 }
 
 #[test]

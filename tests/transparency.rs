@@ -112,7 +112,7 @@ fn snapshot_of_sleep(server: &Server, nest: &Nest, parent: &str, under_the_lock:
     sleeps(&sleeper);
     let actual = snapshot(&sleeper);
     sleeper.signal(SIGKILL);
-    run.finish().any_output().check(true, "the run to exit");
+    let _ = run.finish();
     wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
     actual
 }

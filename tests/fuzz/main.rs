@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `TIME` | 2 | seconds, shared by the targets |
 //! | `SEED` | random | printed first |
-//! | `TARGET` | all | only this one |
+//! | `PARSER` | all | only this one |
 //! | `PLANT` | | `panic`: each target panics on an input that contains `!!`. The fuzzer must find one |
 
 #[allow(dead_code, unused_imports)] // This program uses only some of the helpers.
@@ -144,10 +144,11 @@ fn main() -> ExitCode {
     let number = |name| program::number(name).unwrap_or_else(|error| panic!("{error}"));
     let seed = number("SEED").unwrap_or_else(program::random_seed);
     println!("fuzz: SEED={seed}");
-    let wanted = |target: &&Target| program::text("TARGET").is_none_or(|name| name == target.name);
+    let wanted = |target: &&Target| program::text("PARSER").is_none_or(|name| name == target.name);
     let targets: Vec<&Target> = TARGETS.iter().filter(wanted).collect();
+    assert!(!targets.is_empty(), "PARSER names none of the parsers in tests/fuzz/main.rs");
     let time_per_target = Duration::from_secs(number("TIME").unwrap_or(2))
-        / u32::try_from(targets.len().max(1)).expect("a small number");
+        / u32::try_from(targets.len()).expect("a small number");
     let planted = program::text("PLANT").as_deref() == Some("panic");
     set_hook(Box::new(|panic| println!("{panic}")));
     let mut failed = false;

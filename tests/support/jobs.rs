@@ -107,13 +107,13 @@ pub(crate) fn whole_life(server: &Server, run: impl Fn(&[&str], &str) -> Run) {
     let gate = Gate::new(server);
     let script = format!("echo $$; {}", gate.wait());
     let mut holder = run(&["--ttl", "3s"], &script).spawn();
-    holder.job();
+    let job = holder.job();
     let before = server.redis.calls("pexpire");
     let mut waiter = run(&["-w", "30s", "-q"], "echo mine").spawn();
     wait_until("the waiter waits in BLPOP", SOON, || server.waiters() > 0);
     wait_until("the holder has renewed", SOON, || server.redis.calls("pexpire") > before);
     gate.open();
-    holder.finish().stdout(holder.stdout_so_far()).expect_status(0);
+    holder.finish().stdout(format!("{}\n", job.pid)).expect_status(0);
     waiter.finish().stdout("mine\n").expect_status(0);
     assert!(!server.redis.exists(KEY));
 }

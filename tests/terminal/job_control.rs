@@ -244,9 +244,9 @@ fn a_background_job_leaves_the_terminal_to_the_shell() {
 fn a_message_from_a_background_run_is_printed_despite_tostop() {
     let mut terminal = Terminal::new();
     terminal.server.redis.tell(&["SET", KEY, "foreign"]);
-    terminal.bash.type_line("stty tostop; redlock-run -n --key job true & wait; echo \"status $?\"");
+    terminal.bash.type_line("stty tostop; redlock-run -n --key job true & wait $!; echo \"status $?\"");
     terminal.bash.pty.read_until("held by");
-    terminal.bash.pty.read_until("status");
+    terminal.bash.pty.read_until("status 75");
 }
 
 /// A message would garble what the user types after `redlock-run … &`.
