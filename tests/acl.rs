@@ -5,9 +5,9 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use crate::faults::refused;
-use crate::support::jobs::{KEY, holding, sh, whole_life};
+use crate::support::jobs::{KEY, assert_life_cycle, holding, sh};
 use crate::support::wait::SOON;
-use crate::support::{Outcome, Run, Server, borrowed, wait_until};
+use crate::support::{Outcome, Run, Server, downloads, wait_until};
 
 const PASSWORD: &str = "S3cret";
 
@@ -20,7 +20,7 @@ fn server_with_user(rights: &str) -> Server {
 
 fn set_user(server: &Server, rights: &str) {
     let line = format!("ACL SETUSER jobs reset on >{PASSWORD} {rights}");
-    server.redis.tell(&line.split_whitespace().collect::<Vec<_>>());
+    server.redis.send(&line.split_whitespace().collect::<Vec<_>>());
 }
 
 /// A run as the user `jobs`.
@@ -70,7 +70,7 @@ fn the_rights_in_the_hint_are_enough_for_the_whole_life_of_a_lock() {
     let server = server_with_user("");
     let text = denied(&server, as_user(&server, &["-n"], "true").finish());
     paste_the_hint(&server, &text);
-    whole_life(&server, |options, script| as_user(&server, options, script));
+    assert_life_cycle(&server, |options, script| as_user(&server, options, script));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_missing_eval_right_is_named_in_the_error() {
 #[test]
 fn a_user_name_containing_key_does_not_hide_the_missing_right() {
     for server in servers("a_user_name_containing_key_does_not_hide_the_missing_right", &[]) {
-        server.redis.tell(&["ACL", "SETUSER", "keycloak", "on", ">S3cret", "~job*", "+@all", "-eval"]);
+        server.redis.send(&["ACL", "SETUSER", "keycloak", "on", ">S3cret", "~job*", "+@all", "-eval"]);
         let run = sh(&server, &["-n", "--user", "keycloak"], "echo ran");
         let outcome = run.env("REDLOCK_RUN_PASSWORD", PASSWORD).finish();
         denied(&server, outcome.stderr_contains("no permission to run 'eval'"));
@@ -122,7 +122,7 @@ fn a_user_restricted_to_other_keys_is_denied() {
 
 /// Starts one server of each supported kind that is available. They word errors inside scripts differently.
 fn servers(test: &str, args: &[&str]) -> Vec<Server> {
-    let others = borrowed::SERVERS.iter().filter_map(|name| borrowed::server(test, name));
+    let others = downloads::SERVERS.iter().filter_map(|name| downloads::server(test, name));
     let others = others.map(|program| Server::start_program(&program, args));
     std::iter::once(Server::start_with(args)).chain(others).collect()
 }
@@ -159,7 +159,7 @@ fn check_suggests_sufficient_rights_and_names_each_missing_one() {
         };
         let text = check().stdout_text();
         paste_the_hint(&server, &text);
-        whole_life(&server, |options, script| as_user(&server, options, script));
+        assert_life_cycle(&server, |options, script| as_user(&server, options, script));
         for option in [["--slots", "2"], ["--once-per", "1m"]] {
             as_user(&server, &option, "redlock-run -n --user jobs --key job true").finish().expect_status(0);
         }
@@ -196,9 +196,9 @@ fn the_rights_documented_by_any_version_are_enough_for_every_run() {
     for server in servers("the_rights_documented_by_any_version_are_enough_for_every_run", &[]) {
         for rights in RELEASED_RIGHTS {
             set_user(&server, rights);
-            server.redis.tell(&["DEL", "job:tick"]);
+            server.redis.send(&["DEL", "job:tick"]);
             let run = |options: &[&str], script: &str| as_user(&server, options, script);
-            whole_life(&server, run);
+            assert_life_cycle(&server, run);
             let nested = "redlock-run -n --user jobs --key job echo ran";
             // Each run finds the unused wake-up that the previous run left.
             for options in [&["-n"][..], &["--slots", "2"], &["--no-trace"], &["--once-per", "1m"]] {
@@ -217,7 +217,7 @@ fn a_waiter_puts_back_a_foreign_list_element_with_any_versions_rights() {
         let _holder = holding(&server, &[]);
         let _waiter = as_user(&server, &["-w", "60s", "-q"], "true").spawn();
         wait_until("the waiter waits in BLPOP", SOON, || server.waiters() > 0);
-        server.redis.tell(&["RPUSH", "job:wake", "theirs"]);
+        server.redis.send(&["RPUSH", "job:wake", "theirs"]);
         let list = || server.redis.query::<Vec<String>>(&["LRANGE", "job:wake", "0", "-1"]);
         wait_until("the element is put back", SOON, || list() == ["theirs"]);
     }

@@ -138,11 +138,11 @@ fn with_n_a_busy_lock_exits_75_at_once_without_starting_the_job() {
 #[test]
 fn a_lock_of_another_tool_is_busy_and_is_left_alone() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign", "PX", "60000"]);
+    server.redis.send(&["SET", KEY, "foreign", "PX", "60000"]);
     let busy = || sh(&server, &["-n"], "echo ran").finish();
     busy().stderr_contains("job").expect_status(75);
     assert_eq!(server.redis.get(KEY).as_deref(), Some("foreign"));
-    server.redis.tell(&["PERSIST", KEY]);
+    server.redis.send(&["PERSIST", KEY]);
     busy().stderr_contains("has no expiry; if its owner is gone").expect_status(75);
     assert_eq!(server.redis.get(KEY).as_deref(), Some("foreign"));
     assert_eq!(server.redis.pttl(KEY), -1);

@@ -38,7 +38,7 @@
 
 use std::time::Duration;
 
-use crate::support::jobs::{KEY, on_a_short_lease, sh};
+use crate::support::jobs::{KEY, retry_if_stalled, sh};
 use crate::support::server::free_port;
 use crate::support::{Run, Server};
 
@@ -83,7 +83,7 @@ fn down_busy_and_failed_are_three_different_statuses() {
     let server = Server::start();
     let port = free_port();
     sh(&server, &["-n"], "exit 1").finish().expect_status(1);
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     sh(&server, &["-n"], "exit 1").finish().any_output().expect_status(75);
     let url = format!("redis://127.0.0.1:{port}");
     sh(&server, &["-n", "--url", &url], "exit 1").finish().any_output().expect_status(69);
@@ -107,7 +107,7 @@ fn two_runs_one_after_the_other_both_run() {
 #[test]
 fn leases_below_a_second_work() {
     let server = Server::start();
-    let outcome = on_a_short_lease(Duration::from_millis(300), || {
+    let outcome = retry_if_stalled(Duration::from_millis(300), || {
         sh(&server, &["--ttl", "900ms"], "sleep 2.2; echo ran").finish()
     });
     outcome.stdout("ran\n").within(Duration::from_secs(15)).expect_status(0);

@@ -7,9 +7,9 @@ use serde_json::Value;
 use crate::support::cluster::Cluster;
 use crate::support::jobs::{KEY, write_executable};
 use crate::support::run::path_with_the_program;
-use crate::support::sentinels::{MASTER, Watched};
+use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::server::has;
-use crate::support::{Nest, Outcome, Proxy, Run, Server, borrowed, names};
+use crate::support::{JobDir, Outcome, Proxy, Run, Server, dns, downloads};
 
 /// A server that gives no reason for a warning.
 fn healthy() -> Server {
@@ -47,7 +47,7 @@ fn a_risky_setting_exits_1_with_a_hint() {
     let server = healthy();
     let file = server.dir().join("password");
     fs::write(&file, "S3cret").expect("a file");
-    server.redis.tell(&["ACL", "SETUSER", "default", ">S3cret"]);
+    server.redis.send(&["ACL", "SETUSER", "default", ">S3cret"]);
     let file = file.display().to_string();
     check(&server, &["--password-file", &file]).stdout_contains("hint: chmod go-rwx ").expect_status(1);
 }
@@ -107,14 +107,14 @@ fn a_writable_replica_fails() {
 fn check_warns_that_redis_6_2_6_ignores_min_replicas_to_write() {
     let test = "check_warns_that_redis_6_2_6_ignores_min_replicas_to_write";
     let text = "Redis 6.2.6 ignores min-replicas-to-write inside scripts";
-    let Some(old) = borrowed::server(test, "redis-6.2") else { return };
+    let Some(old) = downloads::server(test, "redis-6.2") else { return };
     let settings = ["--appendonly", "yes", "--min-replicas-to-write", "1"];
     check(&Server::start_program(&old, &settings), &[])
         .stdout_contains(text)
         .stdout_contains("hint: upgrade to 6.2.7 or later")
         .expect_status(1);
     // A newer server obeys the setting and refuses the lock.
-    let Some(new) = borrowed::server(test, "redis-8.8") else { return };
+    let Some(new) = downloads::server(test, "redis-8.8") else { return };
     let outcome = check(&Server::start_program(&new, &settings), &[]);
     outcome.check(!outcome.stdout_text().contains("min-replicas-to-write inside"), "no such warning");
     outcome.any_output().expect_status(69);
@@ -153,7 +153,7 @@ fn several_addresses_of_a_cluster_are_one_node() {
 /// A run renews its lease early enough to survive a failover to the only replica.
 #[test]
 fn a_master_with_one_replica_is_fine() {
-    let watched = Watched::start(1, None, None);
+    let watched = SentinelGroup::start(1, None, None);
     let check = Run::without_url(["check", "--sentinel", MASTER]).env("REDLOCK_RUN_URL", watched.urls());
     let outcome = check.finish();
     outcome.check(!outcome.stdout_text().contains("replica"), "no finding about replicas");
@@ -164,7 +164,7 @@ fn a_master_with_one_replica_is_fine() {
 #[test]
 fn a_host_name_that_resolves_to_two_servers_fails() {
     let test = "a_host_name_that_resolves_to_two_servers_fails";
-    names::with_hosts(test, "127.0.0.1 redis.test\n127.0.0.2 redis.test\n", || {
+    dns::with_hosts(test, "127.0.0.1 redis.test\n127.0.0.2 redis.test\n", || {
         let first = Server::start_on_port(&["--appendonly", "yes"]);
         let url = first.tcp_url().replace("127.0.0.1", "redis.test");
         let check = || Run::without_url(["check", "--url", &url]).finish();
@@ -196,7 +196,7 @@ fn a_proxy_without_blpop_is_a_warning() {
 #[test]
 fn a_user_restricted_to_one_lock_is_asked_for_its_key() {
     let server = healthy();
-    server.redis.tell(&["ACL", "SETUSER", "jobs", "on", ">S3cret", "~job", "~job:*", "+@all"]);
+    server.redis.send(&["ACL", "SETUSER", "jobs", "on", ">S3cret", "~job", "~job:*", "+@all"]);
     let as_user = |words: &[&str]| {
         let run = Run::on(&server, ["check", "--user", "jobs"].iter().chain(words));
         run.env("REDLOCK_RUN_PASSWORD", "S3cret").finish()
@@ -211,10 +211,10 @@ fn a_user_restricted_to_one_lock_is_asked_for_its_key() {
 #[test]
 fn another_version_in_the_path_is_reported_with_a_note_on_cron() {
     let server = healthy();
-    let nest = Nest::new();
-    let other = nest.dir().join("redlock-run");
+    let dir = JobDir::new();
+    let other = dir.path().join("redlock-run");
     write_executable(&other, "#!/bin/sh\necho redlock-run 0.0.9\n", 0o755);
-    let path = format!("{}:{}", path_with_the_program(), nest.dir().display());
+    let path = format!("{}:{}", path_with_the_program(), dir.path().display());
     let check = || Run::on(&server, ["check", KEY]).env("PATH", &path).finish();
     check()
         .stdout_contains(&format!("{} is version 0.0.9, and this is ", other.display()))

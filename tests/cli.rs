@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Parser as _;
 use redlock_run::cli::{RunArgs, plain_run};
 
-use crate::support::jobs::{KEY, on_a_short_lease, raw, sh};
+use crate::support::jobs::{KEY, raw, retry_if_stalled, sh};
 use crate::support::rng::Rng;
 use crate::support::run::PROGRAM;
 use crate::support::{Run, Server};
@@ -94,7 +94,7 @@ fn common_duration_formats_are_accepted() {
         for options in [&["--ttl", text][..], &[&joined]] {
             // A machine stall of 50 ms is enough to lose the shortest of these leases.
             let stall = Duration::from_millis(15);
-            let outcome = on_a_short_lease(stall, || sh(&server, options, script).finish());
+            let outcome = retry_if_stalled(stall, || sh(&server, options, script).finish());
             outcome.stdout(&expected).expect_status(0);
         }
     }
@@ -103,7 +103,7 @@ fn common_duration_formats_are_accepted() {
 #[test]
 fn a_wait_may_be_as_short_as_a_few_milliseconds() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     for wait in [".007", "7ms", "0.007s"] {
         sh(&server, &["-w", wait, "-q"], "echo ran").finish().expect_status(75);
     }
@@ -125,7 +125,7 @@ fn an_option_overrides_the_environment_which_overrides_the_default() {
 #[test]
 fn flocks_option_names_are_accepted() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     for options in [
         &["--nb", "-q"][..],
         &["--nonblock", "-q"],

@@ -23,7 +23,7 @@ fn a_lock_is_held_waited_for_and_released_with_any_hash_tag() {
         let mut holder = run(&cluster, key, &[], SLEEPS).spawn();
         holder.job();
         let mut waiter = run(&cluster, key, &[], "echo mine").spawn();
-        let master = &cluster.servers[cluster.master_of(key)];
+        let master = &cluster.servers[cluster.initial_master_of(key)];
         wait_until("the waiter blocks at the key's master", SOON, || master.waiters() == 1);
         run(&cluster, key, &["-n"], "true").finish().stderr_contains("held by").expect_status(75);
         holder.signal(SIGTERM);
@@ -60,7 +60,7 @@ fn a_job_keeps_its_lock_when_the_hash_slot_migrates() {
     let cluster = Cluster::start(0);
     let mut holder = run(&cluster, KEY, &["--ttl", "3s"], SLEEPS).spawn();
     holder.job();
-    let new = (cluster.master_of(KEY) + 1) % 3;
+    let new = (cluster.initial_master_of(KEY) + 1) % 3;
     cluster.move_slot(KEY, new);
     let target = &cluster.servers[new].redis;
     let before = target.calls("pexpire");
@@ -74,12 +74,12 @@ fn a_job_keeps_its_lock_when_the_hash_slot_migrates() {
 #[test]
 fn acquire_and_release_retry_while_the_hash_slot_migrates() {
     let cluster = Cluster::start(0);
-    let (old, new) = (cluster.master_of(KEY), (cluster.master_of(KEY) + 1) % 3);
+    let (old, new) = (cluster.initial_master_of(KEY), (cluster.initial_master_of(KEY) + 1) % 3);
     let source = &cluster.servers[old].redis;
     let slot = source.query::<u16>(&["CLUSTER", "KEYSLOT", KEY]).to_string();
     let target_id: String = cluster.servers[new].redis.query(&["CLUSTER", "MYID"]);
-    let start_migration = || source.tell(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target_id]);
-    let cancel_migration = || source.tell(&["CLUSTER", "SETSLOT", &slot, "STABLE"]);
+    let start_migration = || source.send(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target_id]);
+    let cancel_migration = || source.send(&["CLUSTER", "SETSLOT", &slot, "STABLE"]);
     run(&cluster, KEY, &[], "true").finish().expect_status(0);
 
     start_migration();
@@ -90,7 +90,7 @@ fn acquire_and_release_retry_while_the_hash_slot_migrates() {
     waiter.job();
 
     start_migration();
-    source.tell(&["CONFIG", "RESETSTAT"]);
+    source.send(&["CONFIG", "RESETSTAT"]);
     waiter.signal(SIGTERM);
     wait_until("the release is refused", SOON, || {
         source.query::<String>(&["INFO", "errorstats"]).contains("TRYAGAIN")
@@ -102,14 +102,17 @@ fn acquire_and_release_retry_while_the_hash_slot_migrates() {
 }
 
 fn key_on_first_master(cluster: &Cluster) -> String {
-    (0..1000).map(|number| format!("job-{number}")).find(|key| cluster.master_of(key) == 0).expect("a key")
+    (0..1000)
+        .map(|number| format!("job-{number}"))
+        .find(|key| cluster.initial_master_of(key) == 0)
+        .expect("a key")
 }
 
 /// Kills the first master and promotes its replica.
 fn fail_over_first_master(cluster: &mut Cluster) {
     cluster.servers[0].kill();
     // Forces the failover instead of waiting for the election.
-    cluster.servers[3].redis.tell(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
+    cluster.servers[3].redis.send(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
 }
 
 #[test]

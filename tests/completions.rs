@@ -7,10 +7,10 @@ use crate::support::jobs::write_executable;
 use crate::support::pty::Pty;
 use crate::support::run::path_with_the_program;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Run, Server, tools, wait_until};
+use crate::support::{JobDir, Run, Server, tools, wait_until};
 
 /// A shell with the completion that `redlock-run completions SHELL` prints.
-fn shell(test: &str, name: &str, nest: &Nest) -> Option<Pty> {
+fn shell(test: &str, name: &str, dir: &JobDir) -> Option<Pty> {
     tools::find(test, name)?;
     let (args, set_up): (&[&str], _) = match name {
         "bash" => (&["--norc", "--noprofile", "-i"], "source <(redlock-run completions bash)"),
@@ -22,7 +22,7 @@ fn shell(test: &str, name: &str, nest: &Nest) -> Option<Pty> {
             "function fish_prompt; echo -n 'ready> '; end; redlock-run completions fish | source",
         ),
     };
-    let run = in_nest(Run::of(name, args), nest).env("PS1", PROMPT).env("TERM", "dumb");
+    let run = in_nest(Run::of(name, args), dir).env("PS1", PROMPT).env("TERM", "dumb");
     let mut pty = Pty::spawn(run.into_command());
     pty.write(&format!("{set_up}; echo set''up\n"));
     pty.read_until("setup");
@@ -30,19 +30,19 @@ fn shell(test: &str, name: &str, nest: &Nest) -> Option<Pty> {
 }
 
 /// A directory with a file and a command.
-fn nest() -> Nest {
-    let nest = Nest::new();
-    nest.script("an-argument", "");
-    let folder = nest.dir().join("bin");
+fn dir() -> JobDir {
+    let dir = JobDir::new();
+    dir.script("an-argument", "");
+    let folder = dir.path().join("bin");
     std::fs::create_dir(&folder).expect("a directory");
     write_executable(&folder.join("my-own-command"), "#!/bin/sh\n", 0o755);
-    nest
+    dir
 }
 
-/// Makes `run` start in the nest, with the nest's command in PATH.
-fn in_nest(run: Run, nest: &Nest) -> Run {
-    let path = format!("{}:{}", nest.dir().join("bin").display(), path_with_the_program());
-    run.env("PATH", path).env("HOME", nest.dir()).in_dir(nest.dir())
+/// Makes `run` start in `dir`, with that directory's command in PATH.
+fn in_nest(run: Run, dir: &JobDir) -> Run {
+    let path = format!("{}:{}", dir.path().join("bin").display(), path_with_the_program());
+    run.env("PATH", path).env("HOME", dir.path()).in_dir(dir.path())
 }
 
 /// The prompt of bash, zsh and fish.
@@ -64,8 +64,8 @@ const LINES: [(&str, &str); 8] = [
 fn tab_completes_options_values_verbs_and_the_command() {
     let test = "tab_completes_options_values_verbs_and_the_command";
     for name in ["bash", "zsh", "fish"] {
-        let nest = nest();
-        let Some(mut pty) = shell(test, name, &nest) else { continue };
+        let dir = dir();
+        let Some(mut pty) = shell(test, name, &dir) else { continue };
         for (typed, completed) in LINES {
             // Input sent before the prompt bypasses the line editor.
             pty.read_until(PROMPT);
@@ -88,8 +88,8 @@ fn tab_completes_lock_names() {
         Run::on(&server, ["--key", key, "--", "true"]).finish().expect_status(0);
     }
     for name in ["bash", "zsh", "fish"] {
-        let nest = nest();
-        let Some(mut pty) = shell(test, name, &nest) else { continue };
+        let dir = dir();
+        let Some(mut pty) = shell(test, name, &dir) else { continue };
         pty.write(&format!("export REDLOCK_RUN_URL={}; echo na''med\n", server.url()));
         pty.read_until("named");
         for (typed, rest) in [
@@ -108,7 +108,7 @@ fn tab_completes_lock_names() {
         pty.read_until(PROMPT);
         pty.write("redlock-run stop \t\t");
         pty.read_until("vacuum");
-        assert!(!nest.dir().join("here").exists(), "{name} executed a lock name as shell code");
+        assert!(!dir.path().join("here").exists(), "{name} executed a lock name as shell code");
     }
 }
 
@@ -139,13 +139,13 @@ fn powershell_gets_the_same_completions() {
     if tools::find("powershell_gets_the_same_completions", "pwsh").is_none() {
         return;
     }
-    let nest = nest();
+    let dir = dir();
     let mut script = "redlock-run completions powershell | Out-String | Invoke-Expression\n".to_owned();
     for (typed, _) in LINES {
         let at = typed.len();
         let _ = writeln!(script, "\"$((TabExpansion2 '{typed}' {at}).CompletionMatches.CompletionText)\"");
     }
-    let outcome = in_nest(Run::of("pwsh", ["-NoProfile", "-Command", &script]), &nest).finish();
+    let outcome = in_nest(Run::of("pwsh", ["-NoProfile", "-Command", &script]), &dir).finish();
     assert_completions(&outcome.stdout_text());
     outcome.any_output().expect_status(0);
 }
@@ -156,7 +156,7 @@ fn elvish_gets_the_same_completions() {
     if tools::find("elvish_gets_the_same_completions", "elvish").is_none() {
         return;
     }
-    let nest = nest();
+    let dir = dir();
     let mut script = "eval (redlock-run completions elvish | slurp)\nfn answers {\n".to_owned();
     for (typed, _) in LINES {
         let function = "$edit:completion:arg-completer[redlock-run]";
@@ -164,11 +164,11 @@ fn elvish_gets_the_same_completions() {
         let _ = writeln!(script, "echo ({function} {typed} | each {word})");
     }
     script += "}\nanswers >answers\necho >done\n";
-    nest.script("questions", &script);
-    let mut pty = Pty::spawn(in_nest(Run::of("elvish", ["-norc"]), &nest).into_command());
+    dir.script("questions", &script);
+    let mut pty = Pty::spawn(in_nest(Run::of("elvish", ["-norc"]), &dir).into_command());
     pty.write("eval (slurp <questions)\n");
-    wait_until("elvish has written the completions", SOON, || nest.has("done"));
-    assert_completions(&nest.read("answers"));
+    wait_until("elvish has written the completions", SOON, || dir.has("done"));
+    assert_completions(&dir.read("answers"));
 }
 
 #[test]

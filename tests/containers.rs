@@ -11,23 +11,23 @@ use nix::libc;
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1};
 
 use crate::support::container::{self, inner_pid};
+use crate::support::job_dir::{BYSTANDER, guard_of, untouched};
 use crate::support::jobs::{Gate, KEY, holding};
-use crate::support::lease::held_until_dead;
-use crate::support::nest::{WITNESS, guard_of, untouched};
+use crate::support::lease::assert_held_until_dead;
 use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Process, Run, Running, Server, proc, stalls, tools, wait_until};
+use crate::support::{JobDir, Process, Run, Running, Server, proc, stalls, tools, wait_until};
 
 /// `redlock-run OPTIONS --key job sh -c SCRIPT` as process 1.
-fn spawn_as_init(server: &Server, nest: &Nest, options: &[&str], script: &str) -> Running {
+fn spawn_as_init(server: &Server, dir: &JobDir, options: &[&str], script: &str) -> Running {
     let command = [&[PROGRAM, "--key", KEY][..], options, &["--", "sh", "-c", script]].concat();
-    container::init(server, &command).in_dir(nest.dir()).spawn()
+    container::init(server, &command).in_dir(dir.path()).spawn()
 }
 
 /// Finds the wrapper and asserts that it is process 1 in the container.
 #[track_caller]
-fn process_1(nest: &Nest) -> Process {
-    let wrapper = nest.one("redlock-run");
+fn process_1(dir: &JobDir) -> Process {
+    let wrapper = dir.one("redlock-run");
     assert_eq!(inner_pid(&wrapper), Some(1));
     wrapper
 }
@@ -55,9 +55,9 @@ fn exit_codes_pass_through_process_1() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     for code in [0, 1, 42, 75, 127, 255] {
-        spawn_as_init(&server, &nest, &[], &format!("exit {code}")).finish().expect_status(code);
+        spawn_as_init(&server, &dir, &[], &format!("exit {code}")).finish().expect_status(code);
         assert!(!server.redis.exists(KEY));
     }
 }
@@ -68,7 +68,7 @@ fn process_1_exits_128_plus_n_when_signal_n_kills_the_job() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let signals = [
         libc::SIGHUP,
         libc::SIGINT,
@@ -82,7 +82,7 @@ fn process_1_exits_128_plus_n_when_signal_n_kills_the_job() {
     ];
     for signal in signals {
         let script = format!("ulimit -c 0; kill -{signal} $$");
-        spawn_as_init(&server, &nest, &[], &script).finish().expect_status(128 + signal);
+        spawn_as_init(&server, &dir, &[], &script).finish().expect_status(128 + signal);
         assert!(!server.redis.exists(KEY));
     }
 }
@@ -95,10 +95,10 @@ fn signals_to_process_1_end_the_job() {
     }
     for signal in [SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1] {
         let server = Server::start();
-        let nest = Nest::new();
-        let mut run = spawn_as_init(&server, &nest, &[], "exec sleep 600");
-        nest.one("sleep");
-        process_1(&nest).signal(signal);
+        let dir = JobDir::new();
+        let mut run = spawn_as_init(&server, &dir, &[], "exec sleep 600");
+        dir.one("sleep");
+        process_1(&dir).signal(signal);
         run.finish().expect_status(128 + signal as i32);
         assert!(!server.redis.exists(KEY));
     }
@@ -110,11 +110,11 @@ fn a_job_in_a_container_may_clean_up() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "exec 2>/dev/null; trap 'echo clean; exit 3' TERM; echo ready; while :; do sleep 0.02; done";
-    let mut run = spawn_as_init(&server, &nest, &[], script);
+    let mut run = spawn_as_init(&server, &dir, &[], script);
     run.wait_for_stdout("ready\n");
-    process_1(&nest).signal(SIGTERM);
+    process_1(&dir).signal(SIGTERM);
     run.finish().stdout("ready\nclean\n").expect_status(3);
 }
 
@@ -125,10 +125,10 @@ fn signals_from_inside_the_container_end_the_job() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = spawn_as_init(&server, &nest, &[], "exec sleep 600");
-    nest.one("sleep");
-    signal_from_inside(&process_1(&nest), "TERM");
+    let dir = JobDir::new();
+    let mut run = spawn_as_init(&server, &dir, &[], "exec sleep 600");
+    dir.one("sleep");
+    signal_from_inside(&process_1(&dir), "TERM");
     run.finish().expect_status(143);
 }
 
@@ -140,13 +140,13 @@ fn signals_end_process_1_while_it_waits_for_the_lock() {
         return;
     }
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let signals = [("TERM", SIGTERM), ("INT", SIGINT), ("HUP", SIGHUP), ("QUIT", SIGQUIT)];
     for (number, (name, signal)) in signals.into_iter().enumerate() {
-        let nest = Nest::new();
-        let mut run = spawn_as_init(&server, &nest, &["-v"], "echo ran");
+        let dir = JobDir::new();
+        let mut run = spawn_as_init(&server, &dir, &["-v"], "echo ran");
         run.wait_for_stderr("held by");
-        let wrapper = process_1(&nest);
+        let wrapper = process_1(&dir);
         let sent = Instant::now();
         if number % 2 == 0 {
             signal_from_inside(&wrapper, name);
@@ -157,7 +157,7 @@ fn signals_end_process_1_while_it_waits_for_the_lock() {
         // The exit should be immediate; one second allows for a busy machine.
         stalls::assert_within(&format!("SIG{name}"), sent, Duration::from_secs(1));
         outcome.stderr_contains("held by").expect_status(128 + signal as i32);
-        assert!(nest.processes().is_empty());
+        assert!(dir.processes().is_empty());
     }
 }
 
@@ -167,10 +167,10 @@ fn a_signal_ends_process_1_while_redis_does_not_answer() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     server.pause();
-    let mut run = spawn_as_init(&server, &nest, &[], "echo ran");
-    let wrapper = process_1(&nest);
+    let mut run = spawn_as_init(&server, &dir, &[], "echo ran");
+    let wrapper = process_1(&dir);
     wait_until("the wrapper has opened a socket", SOON, || {
         proc::open_files(wrapper.pid).iter().any(|(_, to)| to.to_string_lossy().starts_with("socket:"))
     });
@@ -186,12 +186,12 @@ fn two_signals_abort_a_hanging_release_in_process_1() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let gate = Gate::new(&server);
     let mut run =
-        spawn_as_init(&server, &nest, &["--ttl", "60s"], &format!("echo ready; {}; exit 3", gate.wait()));
+        spawn_as_init(&server, &dir, &["--ttl", "60s"], &format!("echo ready; {}; exit 3", gate.wait()));
     run.wait_for_stdout("ready\n");
-    let wrapper = process_1(&nest);
+    let wrapper = process_1(&dir);
     let leader = proc::children(guard_of(&wrapper).pid).remove(0);
     server.pause();
     gate.open();
@@ -217,13 +217,13 @@ fn orphans_of_the_job_are_reaped_and_do_not_affect_the_exit_status() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let gate = Gate::new(&server);
     let orphans = "for i in 1 2 3 4 5 6 7 8; do (sh -c \"exit $i\" &); (setsid sh -c \"exit $i\" &); done";
     let script = format!("{orphans}; echo ready; {}; {orphans}; exit 42", gate.wait());
-    let mut run = spawn_as_init(&server, &nest, &[], &script);
+    let mut run = spawn_as_init(&server, &dir, &[], &script);
     run.wait_for_stdout("ready\n");
-    let wrapper = process_1(&nest);
+    let wrapper = process_1(&dir);
     let guard = guard_of(&wrapper);
     wait_until("no zombie is left", SOON, || zombies(&[&wrapper, &guard]).is_empty());
     gate.open();
@@ -238,30 +238,30 @@ fn a_run_that_starts_no_job_leaves_no_zombie() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let holder = holding(&server, &[]);
-    let _init = container::init(&server, &["tail", "-f", "/dev/null"]).in_dir(nest.dir()).spawn();
-    let process_1 = nest.one("tail");
+    let _init = container::init(&server, &["tail", "-f", "/dev/null"]).in_dir(dir.path()).spawn();
+    let process_1 = dir.one("tail");
     let inside = |line: &str| {
         let target = process_1.pid.to_string();
         let run = Run::of("nsenter", ["-t", &target, "-p", "sh", "-c", line]);
-        run.env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).finish().any_output()
+        run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).finish().any_output()
     };
     inside("redlock-run -n --key job -- true").expect_status(75);
     inside("redlock-run -w 500ms --key job -- true").expect_status(75);
     inside("timeout -s INT 0.5 redlock-run --key job -- true").expect_status(124);
     drop(holder);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     inside("redlock-run --key job -- no-such-command").expect_status(127);
     inside("redlock-run --key job -- true").expect_status(0);
     assert!(zombies(&[&process_1]).is_empty());
 }
 
 /// Leaves process 1 an orphan that is unrelated to the job, as `docker exec` or a health check can.
-fn spawn_orphan(wrapper: &Process, nest: &Nest, orphan: &str) {
+fn spawn_orphan(wrapper: &Process, dir: &JobDir, orphan: &str) {
     let target = wrapper.pid.to_string();
     let line = format!("({orphan} &)");
-    let run = Run::of("nsenter", ["-t", &target, "-p", "sh", "-c", &line]).in_dir(nest.dir());
+    let run = Run::of("nsenter", ["-t", &target, "-p", "sh", "-c", &line]).in_dir(dir.path());
     let status = run.into_command().status();
     assert!(status.expect("nsenter to start").success(), "{line}");
 }
@@ -273,12 +273,12 @@ fn unrelated_orphans_are_reaped_while_the_job_runs() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = spawn_as_init(&server, &nest, &[], "exec tail -f /dev/null");
-    let job = nest.one("tail");
-    let wrapper = process_1(&nest);
-    spawn_orphan(&wrapper, &nest, "sleep 600");
-    let orphan = nest.one("sleep");
+    let dir = JobDir::new();
+    let mut run = spawn_as_init(&server, &dir, &[], "exec tail -f /dev/null");
+    let job = dir.one("tail");
+    let wrapper = process_1(&dir);
+    spawn_orphan(&wrapper, &dir, "sleep 600");
+    let orphan = dir.one("sleep");
     wait_until("process 1 adopts the orphan", SOON, || {
         orphan.stat().is_some_and(|stat| stat.ppid == wrapper.pid)
     });
@@ -296,16 +296,16 @@ fn unrelated_orphans_are_reaped_while_process_1_waits_for_the_lock() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
-    server.redis.tell(&["SET", KEY, "foreign"]);
-    let mut run = spawn_as_init(&server, &nest, &["-v"], "exit 5");
+    let dir = JobDir::new();
+    server.redis.send(&["SET", KEY, "foreign"]);
+    let mut run = spawn_as_init(&server, &dir, &["-v"], "exit 5");
     run.wait_for_stderr("held by");
-    let wrapper = process_1(&nest);
-    spawn_orphan(&wrapper, &nest, "sleep 600");
-    let orphan = nest.one("sleep");
+    let wrapper = process_1(&dir);
+    spawn_orphan(&wrapper, &dir, "sleep 600");
+    let orphan = dir.one("sleep");
     orphan.signal(SIGKILL);
     wait_until("the orphan is reaped", SOON, || orphan.stat().is_none());
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(5);
 }
 
@@ -317,14 +317,14 @@ fn unrelated_orphans_are_not_signalled_with_the_job() {
     }
     for guard_option in [&[][..], &["--no-guard"][..]] {
         let server = Server::start();
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let script = "trap 'echo asked' TERM; echo ready; while :; do tail -f /dev/null & wait; done";
         let options = [&["--ttl", "8s"][..], guard_option].concat();
-        let mut run = spawn_as_init(&server, &nest, &options, script);
+        let mut run = spawn_as_init(&server, &dir, &options, script);
         run.wait_for_stdout("ready\n");
-        spawn_orphan(&process_1(&nest), &nest, WITNESS);
-        let witness = nest.one("sleep");
-        server.redis.tell(&["DEL", KEY]);
+        spawn_orphan(&process_1(&dir), &dir, BYSTANDER);
+        let witness = dir.one("sleep");
+        server.redis.send(&["DEL", KEY]);
         // Check during the job's 2 s grace period. After it, process 1 exits and the kernel kills the witness, too.
         run.wait_for_stdout("asked\n");
         untouched(&witness);
@@ -338,12 +338,12 @@ fn the_whole_tree_dies_when_the_guard_is_killed_in_a_container() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "trap '' TERM; sleep 600 & (setsid sleep 600 &) ; exec sleep 600";
-    let mut run = spawn_as_init(&server, &nest, &["--ttl", "60s"], script);
-    let tree = nest.all("sleep", 3);
-    guard_of(&process_1(&nest)).signal(SIGKILL);
-    held_until_dead(&server, &tree);
+    let mut run = spawn_as_init(&server, &dir, &["--ttl", "60s"], script);
+    let tree = dir.all("sleep", 3);
+    guard_of(&process_1(&dir)).signal(SIGKILL);
+    assert_held_until_dead(&server, &tree);
     let outcome = run.finish();
     outcome.check(outcome.code() == Some(137), "128 + 9");
     outcome.stderr_contains("guard").expect_status(137);
@@ -357,11 +357,11 @@ fn nothing_outlives_a_killed_process_1() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "trap '' TERM; (env -i setsid sleep 600 &) ; exec sleep 600";
-    let _run = spawn_as_init(&server, &nest, &["--ttl", "3s"], script);
-    let tree = nest.all("sleep", 2);
-    process_1(&nest).signal(SIGKILL);
+    let _run = spawn_as_init(&server, &dir, &["--ttl", "3s"], script);
+    let tree = dir.all("sleep", 2);
+    process_1(&dir).signal(SIGKILL);
     wait_until("all processes of the job are dead", SOON, || tree.iter().all(Process::is_dead));
     wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
 }
@@ -372,11 +372,11 @@ fn a_lost_lock_in_a_container_kills_the_job_and_exits_79() {
         return;
     }
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "trap '' TERM; (setsid sleep 600 &) ; exec sleep 600";
-    let mut run = spawn_as_init(&server, &nest, &["--ttl", "3s"], script);
-    let tree = nest.all("sleep", 2);
-    server.redis.tell(&["DEL", KEY]);
+    let mut run = spawn_as_init(&server, &dir, &["--ttl", "3s"], script);
+    let tree = dir.all("sleep", 2);
+    server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead));
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::jobs::{KEY, waits_within};
+use crate::support::jobs::{KEY, max_waits_in};
 use crate::support::run::PROGRAM;
 use crate::support::wait::{SOON, wait_for};
 use crate::support::{Run, Server, stalls};
@@ -65,7 +65,7 @@ fn many_waiters_all_get_the_lock_without_flooding_redis() {
     let requests = server.redis.calls("eval") + server.redis.calls("blpop");
     // Each run needs 3 requests (failed first attempt, acquire, release) and 2 for its wake-up. While it waits, it
     // sends at most 2 more every 0.75 s.
-    let waits = waits_within(runs[0].started().elapsed());
+    let waits = max_waits_in(runs[0].started().elapsed());
     assert!(requests <= waiters * (5 + 2 * waits), "{requests} requests for {waiters} waiters");
     stalls::assert_within("all runs", runs[0].started(), Duration::from_secs(60));
 }

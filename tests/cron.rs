@@ -3,10 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
+use crate::support::job_dir::chmod;
 use crate::support::jobs::write_executable;
-use crate::support::nest::make_accessible;
 use crate::support::wait::stays;
-use crate::support::{Nest, Run, Server, borrowed, container, tools, trials, wait_until};
+use crate::support::{JobDir, Run, Server, container, downloads, tools, trials, wait_until};
 
 /// Starts cron in isolation: with no other crontabs, and with a sendmail that saves mails to a file.
 const ISOLATED_CRON: &str = r#"
@@ -29,23 +29,23 @@ fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
     if !tools::root(test) || !container::possible(test) {
         return;
     }
-    let Some(cron) = borrowed::cron(test) else { return };
+    let Some(cron) = downloads::cron(test) else { return };
     let server = Server::start_on_port(&[]);
-    let nest = Nest::new();
-    make_accessible(nest.dir(), 0o777);
-    let (program, dir) = (nest.program_for_everybody(), nest.dir().display());
-    write_executable(&nest.dir().join("report"), &format!("#!/bin/sh\necho ran >>{dir}/runs\n"), 0o755);
-    write_executable(&nest.dir().join("sendmail"), &format!("#!/bin/sh\ncat >>{dir}/mails\n"), 0o755);
+    let job_dir = JobDir::new();
+    chmod(job_dir.path(), 0o777);
+    let (program, dir) = (job_dir.world_executable_copy(), job_dir.path().display());
+    write_executable(&job_dir.path().join("report"), &format!("#!/bin/sh\necho ran >>{dir}/runs\n"), 0o755);
+    write_executable(&job_dir.path().join("sendmail"), &format!("#!/bin/sh\ncat >>{dir}/mails\n"), 0o755);
     let settings = format!("REDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\n", server.tcp_url());
     let line = format!("{program} --once-per 1m --key report -- {dir}/report");
-    nest.script("daemon", &format!("{settings}* * * * * {line}\n"));
+    job_dir.script("daemon", &format!("{settings}* * * * * {line}\n"));
     // This host's clock is 2 s late. Its second job prints output, which proves that mails are captured.
-    nest.script("bin", &format!("{settings}* * * * * sleep 2; {line}\n* * * * * echo 'a word'\n"));
+    job_dir.script("bin", &format!("{settings}* * * * * sleep 2; {line}\n* * * * * echo 'a word'\n"));
     let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
-    let run = Run::of("unshare", args.map(Into::into).into_iter().chain([nest.dir().into(), cron]));
-    let mut cron = run.in_dir(nest.dir()).spawn();
+    let run = Run::of("unshare", args.map(Into::into).into_iter().chain([job_dir.path().into(), cron]));
+    let mut cron = run.in_dir(job_dir.path()).spawn();
     let lines = |name: &str, with: &str| {
-        let text = fs::read_to_string(nest.dir().join(name)).unwrap_or_default();
+        let text = fs::read_to_string(job_dir.path().join(name)).unwrap_or_default();
         text.lines().filter(|line| line.contains(with)).count()
     };
     for minute in 1..=trials(1).min(3) as usize {
@@ -56,7 +56,7 @@ fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
         // The late host starts its run within this time.
         stays("only one run per minute", Duration::from_secs(5), || lines("runs", "ran") <= minute);
         assert_eq!(lines("runs", "ran"), minute);
-        let mails = nest.read("mails");
+        let mails = job_dir.read("mails");
         assert!(mails.matches("Subject:").count() == minute && !mails.contains("redlock-run"), "{mails}");
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::support::jobs::{IGNORES_TERM, sh};
 use crate::support::lease::{end_of_lease, last_seen_alive};
 use crate::support::wait::SOON;
-use crate::support::{Mode, Proxy, Server, side_by_side, stalls, trials, wait_until};
+use crate::support::{Mode, Proxy, Server, in_parallel, stalls, trials, wait_until};
 
 /// With 3 s: drift 32 ms, margin 75 ms, grace 750 ms. Renewed every
 /// (3000 − 32 − 75 − 750) / 3 = 714 ms; KILL 107 ms before the lease ends.
@@ -41,7 +41,7 @@ fn run_trials(name: &str, fault: fn(&mut Server, &Proxy)) {
     while conclusive() < trials(5) {
         assert!(started <= 2 * trials(5), "{name}: too many trials are inconclusive");
         let missing = trials(5) - conclusive();
-        side_by_side(missing, |number| match trial(started + number, fault) {
+        in_parallel(missing, |number| match trial(started + number, fault) {
             Verdict::InTime(margin) => margins.lock().expect("an unpoisoned mutex").push(margin),
             Verdict::Inconclusive => {}
         });

@@ -7,7 +7,7 @@ use crate::support::jobs::{Gate, KEY, SLEEPS, write_executable};
 use crate::support::pty::Pty;
 use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Outcome, Run, Server, host, tools, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, host, tools, wait_until};
 
 const WARNING: &str = "redlock-run: no Redis is named: using redis://127.0.0.1:6379/0 on this host, which other hosts do not share\n\
     redlock-run:   hint: set REDLOCK_RUN_URL=redis://HOST, for all runs in /etc/redlock-run.conf\n";
@@ -105,17 +105,17 @@ fn crontab_line(job: &Path) -> String {
 /// address of a Redis that both can reach. Returns the outcomes and how many times the job ran.
 fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
     let shared = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let gate = Gate::new(&shared);
-    let job = nest.dir().join("backup");
+    let job = dir.path().join("backup");
     write_executable(&job, &format!("#!/bin/sh\necho ran >>jobs\n{}\n", gate.wait()), 0o755);
-    nest.script("settings", &settings.replace("SHARED", &shared.url()));
+    dir.script("settings", &settings.replace("SHARED", &shared.url()));
     let line = crontab_line(&job);
     let cron = || {
-        let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_CONFIG", nest.dir().join("settings"));
-        run.in_dir(nest.dir()).spawn()
+        let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_CONFIG", dir.path().join("settings"));
+        run.in_dir(dir.path()).spawn()
     };
-    let jobs = || fs::read_to_string(nest.dir().join("jobs")).unwrap_or_default().lines().count();
+    let jobs = || fs::read_to_string(dir.path().join("jobs")).unwrap_or_default().lines().count();
     host::on_another_host(|| {
         let _redis = local_redis();
         let mut first = cron();

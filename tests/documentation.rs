@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::support::jobs::write_executable;
-use crate::support::{Nest, Outcome, Run, Server, tools};
+use crate::support::{JobDir, Outcome, Run, Server, tools};
 
 const HOME: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -61,17 +61,17 @@ fn pages() -> Vec<(PathBuf, String)> {
 
 /// The environment in which a reader pastes commands: stub programs and a Redis.
 struct Reader {
-    nest: Nest,
+    dir: JobDir,
     server: Server,
 }
 
 impl Reader {
     fn new() -> Self {
-        let (nest, server) = (Nest::new(), Server::start_on_port(&[]));
-        fs::create_dir(nest.dir().join("bin")).expect("a directory");
-        let put = |name: &str, text: &str| write_executable(&nest.dir().join(name), text, 0o755);
+        let (dir, server) = (JobDir::new(), Server::start_on_port(&[]));
+        fs::create_dir(dir.path().join("bin")).expect("a directory");
+        let put = |name: &str, text: &str| write_executable(&dir.path().join(name), text, 0o755);
         for job in STUBS {
-            put(job, &format!("#!/bin/sh\necho {job} >>{}/called\n", nest.dir().display()));
+            put(job, &format!("#!/bin/sh\necho {job} >>{}/called\n", dir.path().display()));
         }
         for (name, script) in STAND_INS {
             put(&format!("bin/{name}"), &format!("#!/bin/sh\n{script}\n"));
@@ -83,9 +83,9 @@ impl Reader {
             &format!("#!/bin/sh\nexec /usr/bin/redis-cli -s {} \"$@\"\n", server.socket().display()),
         );
         // A job that has run before.
-        server.redis.tell(&["SET", "prod-web:fence", "1"]);
-        std::os::unix::fs::symlink("/bin/sleep", nest.dir().join("bin/nap")).expect("a link");
-        Self { nest, server }
+        server.redis.send(&["SET", "prod-web:fence", "1"]);
+        std::os::unix::fs::symlink("/bin/sleep", dir.path().join("bin/nap")).expect("a link");
+        Self { dir, server }
     }
 
     fn run(&self, lines: &str) -> Outcome {
@@ -97,17 +97,17 @@ impl Reader {
             lines =
                 lines.replace(&format!("--url {name} "), if name == "redis1" { "--url $URL " } else { "" });
         }
-        let run = Run::of("bash", ["-c", &format!("PATH={}/bin:$PATH\n{lines}", self.nest.dir().display())]);
+        let run = Run::of("bash", ["-c", &format!("PATH={}/bin:$PATH\n{lines}", self.dir.path().display())]);
         run.env("REDLOCK_RUN_URL", &url)
             .env("URL", &url)
-            .env("HOME", self.nest.dir())
-            .in_dir(self.nest.dir())
+            .env("HOME", self.dir.path())
+            .in_dir(self.dir.path())
             .finish()
     }
 
     /// Returns and clears the log of stub calls.
     fn calls(&self) -> Vec<String> {
-        let file = self.nest.dir().join("called");
+        let file = self.dir.path().join("called");
         let called = fs::read_to_string(&file).unwrap_or_default();
         let _ = fs::remove_file(file);
         called.lines().map(|line| line.trim_start_matches("bin/").to_owned()).collect()
@@ -137,7 +137,7 @@ fn every_command_works_when_pasted() {
                 }
                 "" => {
                     for line in lines.lines().filter(|line| line.starts_with("ACL ")) {
-                        reader.server.redis.tell(&line.split_whitespace().collect::<Vec<_>>());
+                        reader.server.redis.send(&line.split_whitespace().collect::<Vec<_>>());
                     }
                 }
                 other => panic!("{}: no check for code blocks of type {other}", file.display()),
@@ -177,9 +177,9 @@ fn check_crontab_entry(reader: &Reader, entry: &str) {
 
 fn check_settings_block(reader: &Reader, lines: &str) {
     let settings = lines.replace("redis.example.com:6379", &format!("127.0.0.1:{}", reader.server.port()));
-    reader.nest.script("settings", &settings);
+    reader.dir.script("settings", &settings);
     let run = Run::without_url(["--key", "job", "echo", "ran"]);
-    let run = run.env("REDLOCK_RUN_CONFIG", reader.nest.dir().join("settings"));
+    let run = run.env("REDLOCK_RUN_CONFIG", reader.dir.path().join("settings"));
     run.finish().stdout("ran\n").expect_status(0);
 }
 

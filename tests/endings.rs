@@ -10,18 +10,18 @@ use std::time::{Duration, SystemTime};
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM};
 
 use crate::support::freezer::Freezer;
+use crate::support::job_dir::guard_of;
 use crate::support::jobs::{Gate, KEY, SLEEPS, sh};
-use crate::support::lease::{dead_before, end_of_lease, held_until_dead, last_seen_alive};
-use crate::support::nest::guard_of;
+use crate::support::lease::{assert_dead_before, assert_held_until_dead, end_of_lease, last_seen_alive};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Mode, Nest, Process, Proxy, Run, Running, Server, proc, wait_until};
+use crate::support::{JobDir, Mode, Process, Proxy, Run, Running, Server, proc, wait_until};
 
 /// A leader that dies of TERM, with a subshell that ignores it.
 const CHILD_IGNORES_TERM: &str = "(trap '' TERM; echo ready; exec tail -f /dev/null) & wait";
 
 /// Starts a run of `script` and waits until it prints "ready".
-fn start_job(server: &Server, nest: &Nest, options: &[&str], script: &str) -> Running {
-    let mut run = sh(server, options, script).in_dir(nest.dir()).spawn();
+fn start_job(server: &Server, dir: &JobDir, options: &[&str], script: &str) -> Running {
+    let mut run = sh(server, options, script).in_dir(dir.path()).spawn();
     run.wait_for_stdout("ready\n");
     run
 }
@@ -54,21 +54,21 @@ fn a_job_that_exits_immediately_is_noticed() {
 #[test]
 fn the_lock_is_renewed_while_a_subshell_cleans_up() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "exec 2>/dev/null; \
                   (trap 'sleep 5; echo >clean; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & wait";
-    let mut run = start_job(&server, &nest, &["--ttl", "3s"], script);
+    let mut run = start_job(&server, &dir, &["--ttl", "3s"], script);
     let leader = leader_of(&run);
     let subshell = proc::children(leader.pid).remove(0);
     run.signal(SIGTERM);
     wait_until("the leader is dead at once", SOON, || leader.is_dead());
     let before = server.redis.calls("pexpire");
-    held_until_dead(&server, &[subshell]);
+    assert_held_until_dead(&server, &[subshell]);
     // The cleanup takes 5 s, with a renewal every (3000 − 32 − 75 − 750) / 3 = 714 ms. Requiring only half of them
     // allows for a busy machine.
     let renewals = server.redis.calls("pexpire") - before;
     assert!(renewals >= 3, "only {renewals} renewals");
-    assert!(nest.has("clean"));
+    assert!(dir.has("clean"));
     run.finish().any_output().expect_signal(SIGTERM);
     assert!(!server.redis.exists(KEY));
 }
@@ -76,12 +76,12 @@ fn the_lock_is_renewed_while_a_subshell_cleans_up() {
 #[test]
 fn kill_after_counts_from_the_leaders_death_not_from_the_signal() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     // The leader takes longer than --kill-after to exit. Neither it nor its subshell may be killed meanwhile.
     let script =
         format!("trap 'sleep 1.5; exit 3' TERM; {}", CHILD_IGNORES_TERM.replace("wait", "wait; wait"));
-    let mut run = start_job(&server, &nest, &["--kill-after", "1s"], &script);
-    let (leader, leftover) = (leader_of(&run), nest.one("tail"));
+    let mut run = start_job(&server, &dir, &["--kill-after", "1s"], &script);
+    let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     let delay = survival_time(&leftover, &leader);
     assert!(delay >= Duration::from_secs(1), "killed {delay:?} after the leader's death");
@@ -91,9 +91,9 @@ fn kill_after_counts_from_the_leaders_death_not_from_the_signal() {
 #[test]
 fn leftovers_are_killed_after_ten_seconds_by_default() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = start_job(&server, &nest, &[], CHILD_IGNORES_TERM);
-    let (leader, leftover) = (leader_of(&run), nest.one("tail"));
+    let dir = JobDir::new();
+    let mut run = start_job(&server, &dir, &[], CHILD_IGNORES_TERM);
+    let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     // This tests the default, so the wait cannot be shortened.
     let delay = survival_time(&leftover, &leader);
@@ -105,19 +105,19 @@ fn leftovers_are_killed_after_ten_seconds_by_default() {
 fn leftovers_may_clean_up_after_any_termination_signal() {
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
         let server = Server::start();
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let name = signal.as_str().trim_start_matches("SIG");
         // A command started with `&` ignores INT and QUIT and cannot trap them; env restores the defaults.
         let cleanup =
             format!("trap \"sleep 1; echo >clean; exit 0\" {name}; echo ready; while :; do sleep 0.02; done");
         let script =
             format!("ulimit -c 0; exec 2>/dev/null; env --default-signal sh -c '{cleanup}' & exec sleep 600");
-        let mut run = start_job(&server, &nest, &["--ttl", "6s"], &script);
+        let mut run = start_job(&server, &dir, &["--ttl", "6s"], &script);
         let leader = leader_of(&run);
         let leftover = proc::children(leader.pid).remove(0);
         run.signal(signal);
-        held_until_dead(&server, &[leader, leftover]);
-        assert!(nest.has("clean"), "after {name}");
+        assert_held_until_dead(&server, &[leader, leftover]);
+        assert!(dir.has("clean"), "after {name}");
         run.finish().stdout("ready\n").expect_signal(signal);
     }
 }
@@ -127,13 +127,13 @@ fn leftovers_may_clean_up_after_any_termination_signal() {
 fn leftovers_keep_running_if_the_job_survives_hup_and_exits_normally() {
     for options in [&[][..], &["--no-guard"]] {
         let server = Server::start();
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let gate = Gate::new(&server);
         let worker = "(trap '' HUP; exec tail -f /dev/null) &";
         let script = format!("exec 2>/dev/null; trap 'echo again' HUP; {worker} echo ready; {}", gate.wait());
         let options = [&["--kill-after", "200ms", "--once-per", "1h"][..], options].concat();
-        let mut run = start_job(&server, &nest, &options, &script);
-        let worker = nest.one("tail");
+        let mut run = start_job(&server, &dir, &options, &script);
+        let worker = dir.one("tail");
         run.signal(SIGHUP);
         run.wait_for_stdout("again");
         gate.open();
@@ -147,10 +147,10 @@ fn leftovers_keep_running_if_the_job_survives_hup_and_exits_normally() {
 #[test]
 fn a_process_in_its_own_session_survives_when_the_job_is_terminated() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "(setsid tail -f /dev/null &) ; echo ready; exec sleep 600";
-    let mut run = start_job(&server, &nest, &["--kill-after", "60s"], script);
-    let daemon = nest.one("tail");
+    let mut run = start_job(&server, &dir, &["--kill-after", "60s"], script);
+    let daemon = dir.one("tail");
     run.signal(SIGTERM);
     run.finish().any_output().within(Duration::from_secs(10)).expect_signal(SIGTERM);
     assert!(!daemon.is_dead());
@@ -160,23 +160,23 @@ fn a_process_in_its_own_session_survives_when_the_job_is_terminated() {
 #[test]
 fn leftovers_are_reported_only_with_verbose() {
     let server = Server::start();
-    let nest = Nest::new();
-    let run = sh(&server, &["-v"], "tail -f /dev/null & exit 0").in_dir(nest.dir());
+    let dir = JobDir::new();
+    let run = sh(&server, &["-v"], "tail -f /dev/null & exit 0").in_dir(dir.path());
     let outcome = run.finish();
     let reported =
         outcome.stderr_text().lines().any(|line| line.contains("left") || line.contains("still run"));
     outcome.check(reported, "a line about the leftover");
     outcome.any_output().expect_status(0);
-    sh(&server, &[], "tail -f /dev/null & exit 0").in_dir(nest.dir()).finish().expect_status(0);
+    sh(&server, &[], "tail -f /dev/null & exit 0").in_dir(dir.path()).finish().expect_status(0);
 }
 
 #[test]
 fn the_exit_status_is_the_leaders_not_a_leftovers() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "exec 2>/dev/null; trap 'exit 3' TERM; \
                   (trap 'sleep 1; exit 9' TERM; echo ready; while :; do sleep 0.02; done) & wait; wait";
-    let mut run = start_job(&server, &nest, &[], script);
+    let mut run = start_job(&server, &dir, &[], script);
     run.signal(SIGTERM);
     run.finish().any_output().expect_status(3);
 }
@@ -184,10 +184,10 @@ fn the_exit_status_is_the_leaders_not_a_leftovers() {
 #[test]
 fn a_second_signal_reaches_leftovers_after_the_leader_has_died() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "exec 2>/dev/null; \
                   (trap 'n=$((n+1)); echo term $n' TERM; echo ready; until [ \"$n\" = 2 ]; do sleep 0.02; done) & wait";
-    let mut run = start_job(&server, &nest, &["--kill-after", "60s"], script);
+    let mut run = start_job(&server, &dir, &["--kill-after", "60s"], script);
     let leader = leader_of(&run);
     run.signal(SIGTERM);
     run.wait_for_stdout("term 1\n");
@@ -199,12 +199,12 @@ fn a_second_signal_reaches_leftovers_after_the_leader_has_died() {
 #[test]
 fn losing_the_lock_during_cleanup_kills_leftovers_and_exits_79() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = start_job(&server, &nest, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
-    let (leader, leftover) = (leader_of(&run), nest.one("tail"));
+    let dir = JobDir::new();
+    let mut run = start_job(&server, &dir, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
+    let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     wait_until("the leader is dead", SOON, || leader.is_dead());
-    server.redis.tell(&["SET", KEY, "foreign", "PX", "60000"]);
+    server.redis.send(&["SET", KEY, "foreign", "PX", "60000"]);
     run.finish().any_output().within(Duration::from_secs(20)).expect_status(79);
     assert!(leftover.is_dead());
     assert_eq!(server.redis.get(KEY).as_deref(), Some("foreign"));
@@ -213,41 +213,41 @@ fn losing_the_lock_during_cleanup_kills_leftovers_and_exits_79() {
 #[test]
 fn leftovers_are_dead_before_the_lease_ends_when_redis_hangs() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = start_job(&server, &nest, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
-    let (leader, leftover) = (leader_of(&run), nest.one("tail"));
+    let dir = JobDir::new();
+    let mut run = start_job(&server, &dir, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
+    let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     wait_until("the leader is dead", SOON, || leader.is_dead());
     let end = end_of_lease(&server);
     server.pause();
     // At most one renewal can come between reading `end` and the pause. It adds (3000 − 32 − 75 − 750) / 3 = 714 ms.
-    dead_before(end + Duration::from_millis(714), &[leftover]);
+    assert_dead_before(end + Duration::from_millis(714), &[leftover]);
     run.finish().any_output().expect_status(79);
 }
 
 #[test]
 fn killing_the_wrapper_during_cleanup_kills_leftovers() {
     let server = Server::start();
-    let nest = Nest::new();
-    let run = start_job(&server, &nest, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
-    let (leader, leftover) = (leader_of(&run), nest.one("tail"));
+    let dir = JobDir::new();
+    let run = start_job(&server, &dir, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
+    let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     wait_until("the leader is dead", SOON, || leader.is_dead());
     run.signal(SIGKILL);
-    dead_before(end_of_lease(&server), &[leftover]);
-    wait_until("no process is left", SOON, || nest.processes().is_empty());
+    assert_dead_before(end_of_lease(&server), &[leftover]);
+    wait_until("no process is left", SOON, || dir.processes().is_empty());
 }
 
 #[test]
 fn killing_the_guard_during_cleanup_kills_leftovers_and_releases_the_lock() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = start_job(&server, &nest, &["--ttl", "60s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
-    let (leader, leftover) = (leader_of(&run), nest.one("tail"));
+    let dir = JobDir::new();
+    let mut run = start_job(&server, &dir, &["--ttl", "60s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
+    let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     wait_until("the leader is dead", SOON, || leader.is_dead());
     guard_of(&run.wrapper()).signal(SIGKILL);
-    held_until_dead(&server, &[leftover]);
+    assert_held_until_dead(&server, &[leftover]);
     run.finish().any_output().within(Duration::from_secs(20)).expect_signal(SIGTERM);
     assert!(!server.redis.exists(KEY), "the lock must be released");
 }
@@ -265,10 +265,10 @@ fn freeze(test: &str, job: &Process) -> Option<Freezer> {
 #[test]
 fn the_lock_of_an_unkillable_job_is_left_to_expire_with_a_message() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let proxy = Proxy::on_socket(&server);
     let run = sh(&server, &["--ttl", "2s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url());
-    let mut run = run.in_dir(nest.dir()).spawn();
+    let mut run = run.in_dir(dir.path()).spawn();
     let job = run.job();
     let test = "the_lock_of_an_unkillable_job_is_left_to_expire_with_a_message";
     let Some(freezer) = freeze(test, &job) else { return };
@@ -288,8 +288,8 @@ fn the_lock_of_an_unkillable_job_is_left_to_expire_with_a_message() {
 #[test]
 fn a_frozen_job_keeps_its_lock_after_term_until_it_thaws_and_exits() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = sh(&server, &["--ttl", "3s"], SLEEPS).in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    let mut run = sh(&server, &["--ttl", "3s"], SLEEPS).in_dir(dir.path()).spawn();
     let job = run.job();
     let test = "a_frozen_job_keeps_its_lock_after_term_until_it_thaws_and_exits";
     let Some(freezer) = freeze(test, &job) else { return };
@@ -297,7 +297,7 @@ fn a_frozen_job_keeps_its_lock_after_term_until_it_thaws_and_exits() {
     // Longer than one lease, to prove that the lock is renewed.
     stays("the lock is kept", Duration::from_secs(4), || server.redis.exists(KEY));
     freezer.thaw();
-    held_until_dead(&server, &[job]);
+    assert_held_until_dead(&server, &[job]);
     run.finish().any_output().expect_signal(SIGTERM);
     assert!(!server.redis.exists(KEY));
 }
@@ -305,11 +305,11 @@ fn a_frozen_job_keeps_its_lock_after_term_until_it_thaws_and_exits() {
 #[test]
 fn unkillable_leftovers_are_reported_and_the_lock_is_not_released() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     // With such a long lease, --kill-after is the only timer that can fire.
     let options = ["--ttl", "30m", "--kill-after", "200ms"];
-    let mut run = start_job(&server, &nest, &options, CHILD_IGNORES_TERM);
-    let leftover = nest.one("tail");
+    let mut run = start_job(&server, &dir, &options, CHILD_IGNORES_TERM);
+    let leftover = dir.one("tail");
     let test = "unkillable_leftovers_are_reported_and_the_lock_is_not_released";
     let Some(freezer) = freeze(test, &leftover) else { return };
     let deletions = server.redis.calls("del");

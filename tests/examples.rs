@@ -9,7 +9,7 @@ use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::jobs::write_executable;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Run, Server, tools, wait_until};
+use crate::support::{JobDir, Run, Server, tools, wait_until};
 
 fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
@@ -26,8 +26,8 @@ fn text_after(file: &str, marker: &str) -> String {
 #[test]
 fn each_crontab_line_runs_once_across_two_hosts() {
     let server = Server::start();
-    let nest = Nest::new();
-    let job = nest.dir().join("job");
+    let dir = JobDir::new();
+    let job = dir.path().join("job");
     write_executable(&job, "#!/bin/sh\necho ran >>runs\n", 0o755);
     let text = fs::read_to_string(example("cron/crontab")).expect("the example");
     for (number, line) in (1..).zip(text.lines().filter(|line| line.contains(" * * "))) {
@@ -35,9 +35,9 @@ fn each_crontab_line_runs_once_across_two_hosts() {
         let (wrapper, _) = command.rsplit_once(' ').expect("the job at the end of the line");
         for _ in 0..2 {
             let run = Run::of("sh", ["-c", &format!("{wrapper} {}", job.display())]);
-            run.env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).finish().expect_status(0);
+            run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).finish().expect_status(0);
         }
-        assert_eq!(nest.read("runs").lines().count(), number, "{line}");
+        assert_eq!(dir.read("runs").lines().count(), number, "{line}");
     }
 }
 
@@ -45,15 +45,15 @@ fn each_crontab_line_runs_once_across_two_hosts() {
 #[test]
 fn a_cronjob_in_two_clusters_runs_once() {
     let server = Server::start();
-    let nest = Nest::new();
-    write_executable(&nest.dir().join("report"), "#!/bin/sh\necho ran >>runs\n", 0o755);
+    let dir = JobDir::new();
+    write_executable(&dir.path().join("report"), "#!/bin/sh\necho ran >>runs\n", 0o755);
     let command = text_after("kubernetes/cronjob.yml", "command: [").replace(", report]", ", ./report]");
     let words: Vec<&str> = command.trim_end_matches(']').split(", ").collect();
     for _ in 0..2 {
         let run = Run::of(words[0], &words[1..]).env("REDLOCK_RUN_URL", server.url());
-        run.in_dir(nest.dir()).finish().expect_status(0);
+        run.in_dir(dir.path()).finish().expect_status(0);
     }
-    assert_eq!(nest.read("runs"), "ran");
+    assert_eq!(dir.read("runs"), "ran");
 }
 
 /// GitHub runs a step with `bash -e FILE` and cancels it by signalling that process. GitLab signals the process group.
@@ -62,12 +62,13 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
     let steps = [("github/deploy.yml", "- run:", false), ("gitlab/deploy.yml", "    - ", true)];
     for (file, marker, to_the_group) in steps {
         let server = Server::start();
-        let nest = Nest::new();
-        write_executable(&nest.dir().join("deploy.sh"), "#!/bin/sh\nexec sleep 600\n", 0o755);
-        nest.script("step", &text_after(file, marker));
-        let run = Run::of("bash", ["-e", "step"]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
-        let mut step = run.env("GITHUB_RUN_NUMBER", "7").env("CI_PIPELINE_IID", "7").resumable().spawn();
-        let job = nest.one("sleep");
+        let dir = JobDir::new();
+        write_executable(&dir.path().join("deploy.sh"), "#!/bin/sh\nexec sleep 600\n", 0o755);
+        dir.script("step", &text_after(file, marker));
+        let run = Run::of("bash", ["-e", "step"]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
+        let mut step =
+            run.env("GITHUB_RUN_NUMBER", "7").env("CI_PIPELINE_IID", "7").in_own_process_group().spawn();
+        let job = dir.one("sleep");
         assert!(server.redis.exists("deploy-production:newest"), "{file}");
         if to_the_group {
             let group = nix::unistd::Pid::from_raw(step.pid());
@@ -85,18 +86,18 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
 #[test]
 fn containers_migrate_one_at_a_time_and_all_start() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let migrate = "#!/bin/sh\nmkdir busy || echo overlap >>wrong\n[ -e done ] || { sleep 0.1; echo m >>done; }\nrmdir busy\n";
-    write_executable(&nest.dir().join("migrate"), migrate, 0o755);
+    write_executable(&dir.path().join("migrate"), migrate, 0o755);
     let start = |_| {
         let run = Run::of(example("docker/entrypoint"), ["echo", "started"]);
-        run.env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn()
+        run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn()
     };
     let mut containers: Vec<_> = (0..5).map(start).collect();
     for container in &mut containers {
         container.finish().stdout("started\n").expect_status(0);
     }
-    assert!(!nest.has("wrong") && nest.read("done") == "m");
+    assert!(!dir.has("wrong") && dir.read("done") == "m");
 }
 
 #[test]
@@ -105,12 +106,12 @@ fn a_worker_pauses_after_a_task_that_failed() {
         return;
     }
     let server = Server::start_on_port(&[]);
-    let nest = Nest::new();
-    write_executable(&nest.dir().join("work"), "#!/bin/sh\necho began >>began\nexit 1\n", 0o755);
-    server.redis.tell(&["RPUSH", "tasks", "customer-7 invoice"]);
-    let attempts = || fs::read_to_string(nest.dir().join("began")).unwrap_or_default().lines().count();
+    let dir = JobDir::new();
+    write_executable(&dir.path().join("work"), "#!/bin/sh\necho began >>began\nexit 1\n", 0o755);
+    server.redis.send(&["RPUSH", "tasks", "customer-7 invoice"]);
+    let attempts = || fs::read_to_string(dir.path().join("began")).unwrap_or_default().lines().count();
     let run = Run::of(example("queue/worker"), ["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
-    let _worker = run.in_dir(nest.dir()).spawn();
+    let _worker = run.in_dir(dir.path()).spawn();
     wait_until("the task has failed", SOON, || attempts() == 1);
     let since = Instant::now();
     wait_until("the task is retried", SOON, || attempts() == 2);
@@ -122,13 +123,13 @@ fn systemd_accepts_the_units() {
     if tools::find("systemd_accepts_the_units", "systemd-analyze").is_none() {
         return;
     }
-    let nest = Nest::new();
+    let dir = JobDir::new();
     for name in ["report.service", "report.timer"] {
         let text = fs::read_to_string(example("systemd").join(name)).expect("the example");
         // systemd-analyze also checks that the program is installed.
-        nest.script(name, &text.replace("ExecStart=redlock-run", "ExecStart=/bin/sh"));
+        dir.script(name, &text.replace("ExecStart=redlock-run", "ExecStart=/bin/sh"));
     }
-    let units = ["report.service", "report.timer"].map(|name| nest.dir().join(name));
+    let units = ["report.service", "report.timer"].map(|name| dir.path().join(name));
     let output = Command::new("systemd-analyze").args(["verify", "--man=no"]).args(units).output();
     let output = output.expect("systemd-analyze");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

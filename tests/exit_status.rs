@@ -143,7 +143,7 @@ fn option_c_runs_a_shell_command() {
 fn a_busy_lock_is_distinguishable_from_a_job_that_exits_75() {
     let server = Server::start();
     sh(&server, &["-n"], "exit 75").finish().expect_status(75);
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     // Unlike the job's 75, a busy lock prints a message, and -E can change its status.
     sh(&server, &["-n"], "exit 75").finish().stderr_contains("job").expect_status(75);
     for (code, options) in [(0, ["-n", "-E", "0"]), (255, ["-n", "-E", "255"]), (9, ["-n", "-E", "9"])] {

@@ -5,8 +5,8 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use crate::support::dns::{SLOW_NAME, with_slow_name};
 use crate::support::jobs::{KEY, sh};
-use crate::support::names::{SLOW_NAME, with_slow_name};
 use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays, wait_for};
 use crate::support::{Mode, Outcome, Proxy, Run, Server, host, stalls, wait_until};
@@ -140,8 +140,8 @@ fn a_short_wait_limit_ends_on_time_while_redis_hangs() {
 #[test]
 fn a_demoted_primary_that_still_shows_a_lock_is_unavailable_not_busy() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "stale"]);
-    server.redis.tell(&["REPLICAOF", "127.0.0.1", "1"]);
+    server.redis.send(&["SET", KEY, "stale"]);
+    server.redis.send(&["REPLICAOF", "127.0.0.1", "1"]);
     refused(sh(&server, &["-n"], "echo ran").finish(), 69, "READONLY");
 }
 
@@ -189,14 +189,14 @@ fn too_many_clients_exits_69_with_the_servers_error() {
 #[test]
 fn a_redis_that_is_out_of_memory_still_grants_the_lock() {
     let server = Server::start();
-    server.redis.tell(&["CONFIG", "SET", "maxmemory", "1"]);
+    server.redis.send(&["CONFIG", "SET", "maxmemory", "1"]);
     sh(&server, &["-n"], "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
 #[test]
 fn a_list_at_the_key_exits_76_at_once_and_is_kept() {
     let server = Server::start();
-    server.redis.tell(&["RPUSH", KEY, "x"]);
+    server.redis.send(&["RPUSH", KEY, "x"]);
     let outcome = sh(&server, &["-w", "30s"], "echo ran").finish();
     let outcome = outcome.within(Duration::from_secs(5));
     refused(outcome, 76, "'job' holds a list, not a lock");
@@ -206,7 +206,7 @@ fn a_list_at_the_key_exits_76_at_once_and_is_kept() {
 #[test]
 fn an_outage_while_waiting_is_reported_only_once() {
     let mut server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let mut run = sh(&server, &["-v", "-w", "60s"], "echo ran").spawn();
     run.wait_for_stderr("held by");
     server.kill();

@@ -37,7 +37,7 @@ fn the_first_token_is_the_servers_time_in_microseconds() {
 fn tokens_keep_increasing_after_redis_loses_its_data() {
     let mut server = Server::start();
     let first = token(&server);
-    server.redis.tell(&["FLUSHALL"]);
+    server.redis.send(&["FLUSHALL"]);
     let second = token(&server);
     server.kill();
     server.start_again();
@@ -49,7 +49,7 @@ fn tokens_keep_increasing_after_redis_loses_its_data() {
 fn a_counter_ahead_of_the_clock_is_incremented() {
     let server = Server::start();
     // 2⁵² is in the year 2112, and its successor is still exact in a double.
-    server.redis.tell(&["SET", "job:fence", "4503599627370496"]);
+    server.redis.send(&["SET", "job:fence", "4503599627370496"]);
     assert_eq!(token(&server), 4_503_599_627_370_497);
     assert_eq!(server.redis.get("job:fence").as_deref(), Some("4503599627370497"));
 }
@@ -58,7 +58,7 @@ fn a_counter_ahead_of_the_clock_is_incremented() {
 fn a_foreign_value_at_the_fence_key_exits_76_and_is_kept() {
     let server = Server::start();
     for value in ["abc", "nan", "inf", "-5", "1.5"] {
-        server.redis.tell(&["SET", "job:fence", value]);
+        server.redis.send(&["SET", "job:fence", value]);
         let outcome = sh(&server, &["-n"], "echo ran").finish();
         outcome.stderr_contains("job:fence").stderr_contains("--no-trace").expect_status(76);
         assert_eq!(server.redis.get("job:fence").as_deref(), Some(value));
@@ -97,7 +97,7 @@ fn no_trace_creates_no_counter_and_gives_the_job_no_fencing_token() {
 fn an_attempt_on_a_busy_lock_does_not_change_the_counter() {
     let server = Server::start();
     let first = token(&server);
-    server.redis.tell(&["SET", "job", "foreign"]);
+    server.redis.send(&["SET", "job", "foreign"]);
     sh(&server, &["-n", "-q"], "true").finish().expect_status(75);
     assert_eq!(server.redis.get("job:fence"), Some(first.to_string()));
 }

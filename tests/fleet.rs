@@ -10,7 +10,7 @@ use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::rng::Rng;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Run, Server, side_by_side, trials, wait_until};
+use crate::support::{JobDir, Run, Server, in_parallel, trials, wait_until};
 
 const KEYS: [&str; 3] = ["prod-a", "prod-b", "report"];
 
@@ -44,9 +44,9 @@ redlock-run release --token "$token" $PAUSED
 
 /// Simulates three hosts that take random actions. Returns the logged violations.
 fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
-    let (server, nest) = (Server::start(), Nest::new());
+    let (server, dir) = (Server::start(), JobDir::new());
     for key in KEYS {
-        server.redis.tell(&["SET", &format!("{key}:fence"), "1"]);
+        server.redis.send(&["SET", &format!("{key}:fence"), "1"]);
     }
     let host = |number: u64| {
         let mut rng = Rng::new(seed.into(), number);
@@ -54,7 +54,7 @@ fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
             let key = KEYS[usize::try_from(rng.number(0..KEYS.len() as u64)).expect("an index")];
             let duration = rng.length(Duration::ZERO..Duration::from_millis(120)).as_secs_f64().to_string();
             let run = |run: Run| {
-                let run = run.env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+                let run = run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
                 run.env("TAKES", &duration)
                     .env("KEY", key)
                     .env("PAUSED", paused)
@@ -92,12 +92,12 @@ fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
     scope(|scope| (1..4).for_each(|number| drop(scope.spawn(move || host(number)))));
     // The lock of a killed run lasts 3 s at most; that of a pause would last a minute.
     wait_until("no lock is left", SOON, || KEYS.iter().all(|key| !server.redis.exists(key)));
-    fs::read_to_string(nest.dir().join("broken")).unwrap_or_default()
+    fs::read_to_string(dir.path().join("broken")).unwrap_or_default()
 }
 
 #[test]
 fn random_runs_stops_and_pauses_violate_no_guarantee() {
-    side_by_side(trials(5), |seed| {
+    in_parallel(trials(5), |seed| {
         let broken = simulate(seed, "prod-* report", true);
         assert!(broken.is_empty(), "seed {seed}: {broken}");
     });

@@ -11,7 +11,7 @@ use crate::support::{Run, Server};
 #[test]
 fn a_set_at_the_unused_holds_key_is_kept() {
     let server = Server::start();
-    server.redis.tell(&["SADD", "job:holds", "x"]);
+    server.redis.send(&["SADD", "job:holds", "x"]);
     Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
     assert_eq!(server.redis.query::<Vec<String>>(&["SMEMBERS", "job:holds"]), ["x"]);
 }
@@ -20,8 +20,8 @@ fn a_set_at_the_unused_holds_key_is_kept() {
 #[test]
 fn a_hash_with_an_expiry_is_waited_for_as_another_tools_lock() {
     let server = Server::start();
-    server.redis.tell(&["HSET", KEY, "285475da-9152-4c83-822a-67ee2f116a79:52", "1"]);
-    server.redis.tell(&["PEXPIRE", KEY, "30000"]);
+    server.redis.send(&["HSET", KEY, "285475da-9152-4c83-822a-67ee2f116a79:52", "1"]);
+    server.redis.send(&["PEXPIRE", KEY, "30000"]);
     sh(&server, &["-n"], "true").finish().stderr_contains("is held by another tool").expect_status(75);
     let status = |more: &[&str]| Run::on(&server, [&["status", KEY], more].concat()).finish();
     status(&[]).stdout_contains("held by another tool").expect_status(0);
@@ -30,14 +30,14 @@ fn a_hash_with_an_expiry_is_waited_for_as_another_tools_lock() {
     force.stderr_contains("nothing was changed").expect_status(76);
     let mut waiter = sh(&server, &["-v", "-w", "60s"], "echo mine").spawn();
     waiter.wait_for_stderr("held by another tool");
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     waiter.finish().stdout("mine\n").any_output().expect_status(0);
 }
 
 #[test]
 fn a_hash_without_an_expiry_is_not_a_lock_and_exits_76() {
     let server = Server::start();
-    server.redis.tell(&["HSET", KEY, "name", "value"]);
+    server.redis.send(&["HSET", KEY, "name", "value"]);
     sh(&server, &["-w", "60s"], "true").finish().stderr_contains("holds a hash").expect_status(76);
     Run::on(&server, ["status", KEY]).finish().stdout_contains("holds a hash").expect_status(76);
 }
@@ -47,9 +47,9 @@ const FOREIGN_LISTS: [(&[&str], i64); 3] = [(&["x", "y"], -1), (&["1"], -1), (&[
 
 /// Stores the list at the wake key.
 fn push(server: &Server, (elements, ttl): (&[&str], i64)) {
-    server.redis.tell(&[&["RPUSH", "job:wake"], elements].concat());
+    server.redis.send(&[&["RPUSH", "job:wake"], elements].concat());
     if ttl > 0 {
-        server.redis.tell(&["PEXPIRE", "job:wake", &ttl.to_string()]);
+        server.redis.send(&["PEXPIRE", "job:wake", &ttl.to_string()]);
     }
 }
 
@@ -105,8 +105,8 @@ fn a_sorted_set_with_an_empty_member_at_the_key_is_kept() {
     waiter.wait_for_stderr("held by");
     // Stop the waiter, so that it cannot retry before it gets TERM.
     waiter.signal(Signal::SIGSTOP);
-    server.redis.tell(&["DEL", KEY]);
-    server.redis.tell(&["ZADD", KEY, "7", ""]);
+    server.redis.send(&["DEL", KEY]);
+    server.redis.send(&["ZADD", KEY, "7", ""]);
     waiter.signal(Signal::SIGTERM);
     waiter.signal(Signal::SIGCONT);
     waiter.finish().stderr_contains("held by").expect_signal(Signal::SIGTERM);

@@ -10,11 +10,11 @@ use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
+use crate::support::job_dir::guard_of;
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS, sh};
-use crate::support::lease::{dead_before, end_of_lease, held_until_dead};
-use crate::support::nest::guard_of;
+use crate::support::lease::{assert_dead_before, assert_held_until_dead, end_of_lease};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Nest, Process, Run, Running, Server, proc, wait_until};
+use crate::support::{JobDir, Process, Run, Running, Server, proc, wait_until};
 
 /// Only the job's processes are signalled.
 mod bystanders;
@@ -43,15 +43,15 @@ const TTL: &str = "3s";
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(714);
 
 /// Starts `script` under the lock, and waits until all [`TREE_SIZE`] processes run.
-fn start_tree(server: &Server, nest: &Nest, options: &[&str], script: &str) -> (Running, Vec<Process>) {
-    let run = sh(server, options, script).in_dir(nest.dir()).spawn();
-    let tree = nest.all("sleep", TREE_SIZE);
+fn start_tree(server: &Server, dir: &JobDir, options: &[&str], script: &str) -> (Running, Vec<Process>) {
+    let run = sh(server, options, script).in_dir(dir.path()).spawn();
+    let tree = dir.all("sleep", TREE_SIZE);
     (run, tree)
 }
 
 #[track_caller]
-fn assert_no_job_left(nest: &Nest) {
-    let jobs = nest.jobs();
+fn assert_no_job_left(dir: &JobDir) {
+    let jobs = dir.jobs();
     assert!(jobs.is_empty(), "still running: {jobs:?}");
 }
 
@@ -68,14 +68,14 @@ fn kill(process: &Process) {
 #[test]
 fn the_whole_tree_ends_at_once_when_the_wrapper_is_killed() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (run, tree) = start_tree(&server, &nest, &["--ttl", "30s"], &tree_that_dies_on_term());
+    let dir = JobDir::new();
+    let (run, tree) = start_tree(&server, &dir, &["--ttl", "30s"], &tree_that_dies_on_term());
     let guard = guard_of(&run.wrapper());
     let killed = SystemTime::now();
     run.signal(SIGKILL);
     // TERM is sent at once. The limit of 1 s allows for a busy machine and is well below the grace period of 5 s.
-    dead_before(killed + Duration::from_secs(1), &tree);
-    assert_no_job_left(&nest);
+    assert_dead_before(killed + Duration::from_secs(1), &tree);
+    assert_no_job_left(&dir);
     wait_until("the guard releases the lock", SOON, || !server.redis.exists(KEY));
     wait_until("the guard exits", SOON, || guard.is_dead());
 }
@@ -83,8 +83,8 @@ fn the_whole_tree_ends_at_once_when_the_wrapper_is_killed() {
 #[test]
 fn the_job_may_clean_up_when_the_wrapper_is_killed() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = sh(&server, &["--ttl", "30s"], PRINTS_BYE_ON_TERM).in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    let mut run = sh(&server, &["--ttl", "30s"], PRINTS_BYE_ON_TERM).in_dir(dir.path()).spawn();
     run.job();
     run.signal(SIGKILL);
     wait_until("the job gets TERM", SOON, || run.stdout_so_far().ends_with("bye\n"));
@@ -93,11 +93,11 @@ fn the_job_may_clean_up_when_the_wrapper_is_killed() {
 #[test]
 fn the_tree_dies_within_the_lease_when_the_wrapper_is_killed() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
+    let dir = JobDir::new();
+    let (run, tree) = start_tree(&server, &dir, &["--ttl", TTL], TREE);
     kill(&run.wrapper());
-    dead_before(end_of_lease(&server), &tree);
-    assert_no_job_left(&nest);
+    assert_dead_before(end_of_lease(&server), &tree);
+    assert_no_job_left(&dir);
 }
 
 /// The guard takes a snapshot of the tree 250 ms before the deadline. With a lease this short, the snapshot is due as
@@ -107,12 +107,12 @@ fn with_a_very_short_lease_the_tree_dies_when_the_wrapper_is_killed() {
     let server = Server::start();
     let mut complete_trees = 0;
     for _ in 0..10 {
-        let nest = Nest::new();
-        let mut run = sh(&server, &["--ttl", "250ms"], TREE).in_dir(nest.dir()).spawn();
+        let dir = JobDir::new();
+        let mut run = sh(&server, &["--ttl", "250ms"], TREE).in_dir(dir.path()).spawn();
         let mut tree = Vec::new();
         // A busy machine may be too slow for such a lease.
         wait_until("the whole tree runs, or the run has ended", SOON, || {
-            tree = nest.named("sleep");
+            tree = dir.named("sleep");
             tree.len() >= TREE_SIZE || run.status().is_some()
         });
         complete_trees += u32::from(tree.len() >= TREE_SIZE);
@@ -120,7 +120,7 @@ fn with_a_very_short_lease_the_tree_dies_when_the_wrapper_is_killed() {
         if run.status().is_none() {
             run.signal(SIGKILL);
         }
-        wait_until("all are dead", SOON, || nest.processes().is_empty());
+        wait_until("all are dead", SOON, || dir.processes().is_empty());
         let _ = run.finish().any_output();
     }
     assert!(complete_trees > 0, "the whole tree did not start in any trial");
@@ -129,11 +129,11 @@ fn with_a_very_short_lease_the_tree_dies_when_the_wrapper_is_killed() {
 #[test]
 fn the_tree_dies_within_the_lease_when_the_wrapper_is_stopped() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
+    let dir = JobDir::new();
+    let (mut run, tree) = start_tree(&server, &dir, &["--ttl", TTL], TREE);
     stop(&run.wrapper());
-    dead_before(end_of_lease(&server), &tree);
-    assert_no_job_left(&nest);
+    assert_dead_before(end_of_lease(&server), &tree);
+    assert_no_job_left(&dir);
     run.signal(SIGCONT);
     run.finish().any_output().expect_status(79);
 }
@@ -141,11 +141,11 @@ fn the_tree_dies_within_the_lease_when_the_wrapper_is_stopped() {
 #[test]
 fn the_job_gets_term_within_the_lease_when_the_wrapper_is_stopped() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = sh(&server, &["--ttl", "8s"], PRINTS_BYE_ON_TERM).in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    let mut run = sh(&server, &["--ttl", "8s"], PRINTS_BYE_ON_TERM).in_dir(dir.path()).spawn();
     let job = run.job();
     stop(&run.wrapper());
-    dead_before(end_of_lease(&server), &[job]);
+    assert_dead_before(end_of_lease(&server), &[job]);
     assert!(run.stdout_so_far().ends_with("bye\n"), "the job got no TERM before KILL");
     run.signal(SIGCONT);
     run.finish().any_output().expect_status(79);
@@ -154,13 +154,13 @@ fn the_job_gets_term_within_the_lease_when_the_wrapper_is_stopped() {
 #[test]
 fn the_whole_tree_is_killed_and_the_lock_released_when_the_guard_is_killed() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     // The lease is long, so that its expiry cannot be what ends the job.
-    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", "60s"], TREE);
+    let (mut run, tree) = start_tree(&server, &dir, &["--ttl", "60s"], TREE);
     guard_of(&run.wrapper()).signal(SIGKILL);
-    held_until_dead(&server, &tree);
+    assert_held_until_dead(&server, &tree);
     let outcome = run.finish();
-    assert_no_job_left(&nest);
+    assert_no_job_left(&dir);
     assert!(!server.redis.exists(KEY), "the lock must be released");
     outcome.check(outcome.code() != Some(0), "a failure, since the job was killed");
     outcome.check(outcome.stderr_text().contains("guard"), "a message about the guard");
@@ -182,9 +182,9 @@ fn a_tick_runs_again_if_its_job_died_with_the_guard() {
 #[test]
 fn the_leader_dies_when_wrapper_and_guard_are_killed_together() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "trap '' TERM; sleep 600 & echo $$; exec tail -f /dev/null";
-    let mut run = sh(&server, &["--ttl", TTL], script).in_dir(nest.dir()).spawn();
+    let mut run = sh(&server, &["--ttl", TTL], script).in_dir(dir.path()).spawn();
     let leader = run.job();
     let (wrapper, guard) = (run.wrapper(), guard_of(&run.wrapper()));
     // Stop both first, so that neither can react to the other's death.
@@ -192,47 +192,47 @@ fn the_leader_dies_when_wrapper_and_guard_are_killed_together() {
     guard.signal(SIGSTOP);
     guard.signal(SIGKILL);
     wrapper.signal(SIGKILL);
-    dead_before(end_of_lease(&server), &[leader]);
+    assert_dead_before(end_of_lease(&server), &[leader]);
     wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
 }
 
 #[test]
 fn without_a_guard_the_leader_still_dies_with_the_wrapper() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let options = ["--ttl", TTL, "--no-guard"];
-    let mut run = sh(&server, &options, IGNORES_TERM).in_dir(nest.dir()).spawn();
+    let mut run = sh(&server, &options, IGNORES_TERM).in_dir(dir.path()).spawn();
     let leader = run.job();
     run.signal(SIGKILL);
-    dead_before(end_of_lease(&server), &[leader]);
+    assert_dead_before(end_of_lease(&server), &[leader]);
 }
 
 #[test]
 fn without_a_guard_a_lost_lock_still_ends_the_whole_tree() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", "3s", "--no-guard"], TREE);
-    server.redis.tell(&["DEL", KEY]);
+    let dir = JobDir::new();
+    let (mut run, tree) = start_tree(&server, &dir, &["--ttl", "3s", "--no-guard"], TREE);
+    server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead));
-    assert_no_job_left(&nest);
+    assert_no_job_left(&dir);
 }
 
 /// Redis stops replying, the job gets TERM, and then the wrapper is killed.
 #[test]
 fn the_tree_dies_when_the_wrapper_is_killed_during_the_grace_period() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = format!("trap 'echo asked' TERM; (trap '' TERM; {TREE}) & while :; do sleep 0.05; done");
-    let run = sh(&server, &["--ttl", TTL], &script).in_dir(nest.dir()).spawn();
-    wait_until("the whole tree runs", SOON, || nest.named("sleep").len() >= TREE_SIZE);
+    let run = sh(&server, &["--ttl", TTL], &script).in_dir(dir.path()).spawn();
+    wait_until("the whole tree runs", SOON, || dir.named("sleep").len() >= TREE_SIZE);
     let end = end_of_lease(&server);
     server.pause();
     wait_until("the job gets TERM", SOON, || run.stdout_so_far().contains("asked"));
     run.signal(SIGKILL);
     // At most one renewal can fall between reading `end` and pausing Redis.
-    dead_before(end + RENEWAL_INTERVAL, &nest.jobs());
-    wait_until("no process is left", SOON, || nest.jobs().is_empty());
+    assert_dead_before(end + RENEWAL_INTERVAL, &dir.jobs());
+    wait_until("no process is left", SOON, || dir.jobs().is_empty());
 }
 
 /// Each process lives for 30 ms, forks the next one into a new session, and exits. So neither a process group nor a
@@ -240,32 +240,32 @@ fn the_tree_dies_when_the_wrapper_is_killed_during_the_grace_period() {
 #[test]
 fn a_job_that_keeps_forking_into_new_sessions_dies_within_the_lease() {
     let server = Server::start();
-    let nest = Nest::new();
-    nest.script("hop", "trap '' TERM\necho hop >>hops\nsleep 0.03\nsetsid sh ./hop &\n");
+    let dir = JobDir::new();
+    dir.script("hop", "trap '' TERM\necho hop >>hops\nsleep 0.03\nsetsid sh ./hop &\n");
     let script = "trap '' TERM; setsid sh ./hop & exec tail -f /dev/null";
-    let run = sh(&server, &["--ttl", TTL], script).in_dir(nest.dir()).spawn();
-    nest.one("tail");
+    let run = sh(&server, &["--ttl", TTL], script).in_dir(dir.path()).spawn();
+    dir.one("tail");
     wait_until("the job has forked repeatedly", SOON, || {
-        nest.has("hops") && nest.read("hops").lines().count() >= 3
+        dir.has("hops") && dir.read("hops").lines().count() >= 3
     });
     kill(&run.wrapper());
     let end = end_of_lease(&server);
-    wait_until("the whole job is dead", SOON, || nest.jobs().is_empty());
+    wait_until("the whole job is dead", SOON, || dir.jobs().is_empty());
     assert!(SystemTime::now() < end, "the job outlived the lease");
 }
 
 #[test]
 fn a_nested_run_dies_with_the_outer_wrapper() {
     let server = Server::start();
-    let nest = Nest::new();
-    nest.script("job", TREE);
+    let dir = JobDir::new();
+    dir.script("job", TREE);
     let args = ["--ttl", TTL, "--key", KEY, "redlock-run", "--ttl", TTL, "--key", "inner", "sh", "./job"];
-    let run = Run::on(&server, args).in_dir(nest.dir()).spawn();
-    let tree = nest.all("sleep", TREE_SIZE);
+    let run = Run::on(&server, args).in_dir(dir.path()).spawn();
+    let tree = dir.all("sleep", TREE_SIZE);
     let guards = proc::descendants(run.pid());
     kill(&run.wrapper());
-    dead_before(end_of_lease(&server), &tree);
-    assert_no_job_left(&nest);
+    assert_dead_before(end_of_lease(&server), &tree);
+    assert_no_job_left(&dir);
     wait_until("neither guard is left", SOON, || guards.iter().all(Process::is_dead));
 }
 
@@ -273,17 +273,17 @@ fn a_nested_run_dies_with_the_outer_wrapper() {
 #[test]
 fn the_tree_dies_when_the_callers_process_group_is_killed() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let args = ["redlock-run", "--ttl", TTL, "--key", KEY, "sh", "-c", TREE];
-    let run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+    let run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let _run = run.spawn();
-    let tree = nest.all("sleep", TREE_SIZE);
-    let wrapper = nest.one("redlock-run");
+    let tree = dir.all("sleep", TREE_SIZE);
+    let wrapper = dir.one("redlock-run");
     let guard = guard_of(&wrapper);
     assert_eq!(wrapper.stat().map(|stat| stat.pgrp), Some(wrapper.pid), "the wrapper must lead its group");
     killpg(Pid::from_raw(wrapper.pid), SIGKILL).expect("the group exists");
-    dead_before(end_of_lease(&server), &tree);
-    assert_no_job_left(&nest);
+    assert_dead_before(end_of_lease(&server), &tree);
+    assert_no_job_left(&dir);
     wait_until("the guard exits", SOON, || guard.is_dead());
 }
 
@@ -291,21 +291,21 @@ fn the_tree_dies_when_the_callers_process_group_is_killed() {
 #[test]
 fn with_on_lost_warn_the_tree_still_ends_with_a_killed_wrapper() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (run, tree) = start_tree(&server, &nest, &["--ttl", TTL, "--on-lost", "warn"], TREE);
+    let dir = JobDir::new();
+    let (run, tree) = start_tree(&server, &dir, &["--ttl", TTL, "--on-lost", "warn"], TREE);
     kill(&run.wrapper());
-    dead_before(end_of_lease(&server), &tree);
-    assert_no_job_left(&nest);
+    assert_dead_before(end_of_lease(&server), &tree);
+    assert_no_job_left(&dir);
 }
 
 #[test]
 fn with_on_lost_warn_a_job_outlives_the_lease_of_a_stopped_wrapper() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let gate = Gate::new(&server);
     let script = format!("trap 'echo asked' TERM; echo $$; {}", gate.wait());
     let options = ["--ttl", "1s", "--on-lost", "warn"];
-    let mut run = sh(&server, &options, &script).in_dir(nest.dir()).spawn();
+    let mut run = sh(&server, &options, &script).in_dir(dir.path()).spawn();
     let job = run.job();
     stop(&run.wrapper());
     wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
@@ -322,8 +322,8 @@ fn with_on_lost_warn_a_job_outlives_the_lease_of_a_stopped_wrapper() {
 #[test]
 fn the_guard_drops_the_callers_files_cwd_and_group_and_blocks_signals() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = sh(&server, &[], SLEEPS).in_dir(nest.dir()).resumable().spawn();
+    let dir = JobDir::new();
+    let mut run = sh(&server, &[], SLEEPS).in_dir(dir.path()).in_own_process_group().spawn();
     run.job();
     let guard = guard_of(&run.wrapper());
     let files = || proc::open_files(guard.pid);
@@ -352,10 +352,10 @@ fn the_guard_drops_the_callers_files_cwd_and_group_and_blocks_signals() {
 #[test]
 fn the_guard_leaves_the_session_if_the_callers_group_is_orphaned() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let args = ["redlock-run", "--key", KEY, "sleep", "600"];
-    let run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
-    let job = nest.one("sleep");
+    let run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let job = dir.one("sleep");
     let guard = guard_of(&run.wrapper());
     let session = |process: &Process| process.stat().expect("a running process").session;
     wait_until("the guard has its own session", SOON, || session(&guard) == guard.pid);

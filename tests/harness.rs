@@ -58,7 +58,7 @@ fn dropping_a_run_kills_all_its_processes() {
 #[test]
 fn a_server_can_be_paused_resumed_killed_and_restarted_with_its_data() {
     let mut server = Server::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
-    server.redis.tell(&["SET", "a", "1"]);
+    server.redis.send(&["SET", "a", "1"]);
     server.pause();
     server.resume();
     server.kill();
@@ -73,9 +73,9 @@ fn the_proxy_forwards_injects_faults_and_counts_connections() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let client = Client::new(proxy.url().into(), None);
-    client.tell(&["SET", "a", "1"]);
+    client.send(&["SET", "a", "1"]);
     assert_eq!(proxy.seen().connections, 1);
-    proxy.set(Mode::SwallowReplies);
+    proxy.set(Mode::DropReplies);
     let mut stream = UnixStream::connect(proxy.url().trim_start_matches("unix://")).expect("proxy");
     stream.write_all(b"INCR a\r\n").expect("a request");
     wait_until("Redis has executed the request", SOON, || server.redis.get("a").as_deref() == Some("2"));

@@ -118,7 +118,7 @@ fn force_releases_a_lock_without_its_token_but_never_deletes_a_list() {
     wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
     run(&server, &["release", "--force", KEY]).stderr_contains("is released").expect_status(0);
     waiter.finish().stdout("mine\n").expect_status(0);
-    server.redis.tell(&["RPUSH", KEY, "a task"]);
+    server.redis.send(&["RPUSH", KEY, "a task"]);
     run(&server, &["release", "--force", KEY]).stderr_contains("holds a list").expect_status(76);
     assert!(server.redis.exists(KEY));
 }

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use crate::support::jobs::{KEY, write_executable};
 use crate::support::run::path_with_the_program;
-use crate::support::{Nest, Outcome, Run, Server};
+use crate::support::{JobDir, Outcome, Run, Server};
 
 /// A name that no other resolver knows.
 const NAME: &str = "redis.invalid";
 
 /// Makes one attempt to lock on the host [`NAME`], with the script `getent` in place of getent(1).
 fn run(server: &Server, getent: &str) -> Outcome {
-    let nest = Nest::new();
-    write_executable(&nest.dir().join("getent"), &format!("#!/bin/sh\n{getent}\n"), 0o755);
+    let dir = JobDir::new();
+    write_executable(&dir.path().join("getent"), &format!("#!/bin/sh\n{getent}\n"), 0o755);
     let url = format!("redis://{NAME}:{}", server.port());
     Run::without_url(["--url", &url, "--connect-timeout", "5s", "-n", "--key", KEY, "echo", "ran"])
-        .env("PATH", format!("{}:{}", nest.dir().display(), path_with_the_program()))
-        .in_dir(nest.dir())
+        .env("PATH", format!("{}:{}", dir.path().display(), path_with_the_program()))
+        .in_dir(dir.path())
         .finish()
 }
 

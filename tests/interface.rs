@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use serde_json::Value;
 
 use crate::support::jobs::sh;
-use crate::support::{Nest, Outcome, Run, Server};
+use crate::support::{JobDir, Outcome, Run, Server};
 
 /// Arguments of `redlock-run`, and the expected exit status.
 const COMMAND_LINES: &[(&str, i32)] = &[
@@ -92,24 +92,24 @@ const VARIABLES: &[(&str, &str, i32)] = &[
 /// Starts a server with a password, where another tool holds the lock `held` and the key `list` is a list.
 fn server() -> Server {
     let server = Server::start_with_password("secret");
-    server.redis.tell(&["SET", "held", "by another tool", "PX", "600000"]);
-    server.redis.tell(&["RPUSH", "list", "a task"]);
+    server.redis.send(&["SET", "held", "by another tool", "PX", "600000"]);
+    server.redis.send(&["RPUSH", "list", "a task"]);
     server
 }
 
-/// A shell command that runs in `nest`, with the server's URL and password in its environment.
-fn shell(server: &Server, nest: &Nest, line: &str) -> Run {
+/// A shell command that runs in `dir`, with the server's URL and password in its environment.
+fn shell(server: &Server, dir: &JobDir, line: &str) -> Run {
     let run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
-    run.env("REDLOCK_RUN_PASSWORD", "secret").in_dir(nest.dir())
+    run.env("REDLOCK_RUN_PASSWORD", "secret").in_dir(dir.path())
 }
 
 #[test]
 fn every_released_command_line_keeps_its_exit_status() {
-    let (server, nest) = (server(), Nest::new());
-    nest.script("pw", "secret\n");
+    let (server, dir) = (server(), JobDir::new());
+    dir.script("pw", "secret\n");
     let mut failures = String::new();
     for (args, status) in COMMAND_LINES {
-        let outcome = shell(&server, &nest, &format!("redlock-run {args}")).finish();
+        let outcome = shell(&server, &dir, &format!("redlock-run {args}")).finish();
         if outcome.code() != Some(*status) {
             let _ =
                 writeln!(failures, "{args}: {:?}, not {status}: {}", outcome.code(), outcome.stderr_text());
@@ -120,9 +120,9 @@ fn every_released_command_line_keeps_its_exit_status() {
 
 #[test]
 fn every_released_environment_variable_is_still_read() {
-    let (server, nest) = (server(), Nest::new());
+    let (server, dir) = (server(), JobDir::new());
     for (name, value, status) in VARIABLES {
-        let run = shell(&server, &nest, "redlock-run -k job true").env(name, value);
+        let run = shell(&server, &dir, "redlock-run -k job true").env(name, value);
         run.finish().any_output().expect_status(*status);
     }
 }
@@ -145,8 +145,8 @@ fn members(outcome: &Outcome) -> Vec<BTreeSet<String>> {
 
 #[test]
 fn json_output_still_has_every_released_member() {
-    let (server, nest) = (server(), Nest::new());
-    let members_of = |args: &str| members(&shell(&server, &nest, &format!("redlock-run {args}")).finish());
+    let (server, dir) = (server(), JobDir::new());
+    let members_of = |args: &str| members(&shell(&server, &dir, &format!("redlock-run {args}")).finish());
     let assert_has = |found: &BTreeSet<String>, expected: &str| {
         for member in expected.split(' ') {
             assert!(found.contains(member), "{member} is not in {found:?}");

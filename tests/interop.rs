@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::support::borrowed::{self, succeeds};
+use crate::support::downloads::{self, succeeds};
 use crate::support::jobs::{Gate, KEY, holding, sh};
 use crate::support::{Run, Running, Server, stalls};
 
@@ -21,14 +21,14 @@ const PRELUDE: &str = "import sys, time, redis\n\
 fn python() -> Option<&'static Path> {
     static PYTHON: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = PYTHON.get_or_init(|| {
-        let home = borrowed::home("redis-py");
+        let home = downloads::home("redis-py");
         let python = home.join("bin/python");
         let has_redis = || succeeds(Command::new(&python).args(["-c", "import redis"]));
         let install = || {
             succeeds(Command::new("python3").args(["-m", "venv"]).arg(&home))
                 && succeeds(Command::new(&python).args(["-m", "pip", "install", "-q", "redis"]))
         };
-        borrowed::once(&home, has_redis, install).then_some(python)
+        downloads::once(&home, has_redis, install).then_some(python)
     });
     if found.is_none() {
         println!("skipped: no python3 with venv, or redis-py cannot be installed");

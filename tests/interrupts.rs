@@ -66,7 +66,7 @@ fn a_signal_ends_the_wait_for_an_unresponsive_redis_at_once() {
 fn a_signal_ends_the_clean_up_of_an_unconfirmed_attempt_at_once() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
-    proxy.set(Mode::SwallowReplies);
+    proxy.set(Mode::DropReplies);
     let run = sh(&server, &["--command-timeout", "5s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url());
     let mut run = run.spawn();
     wait_until("the clean-up is sent", SOON, || server.redis.calls("eval") >= 3);

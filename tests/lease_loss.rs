@@ -24,7 +24,7 @@ fn start_job(server: &Server, options: &[&str], script: &str) -> crate::support:
 fn a_deleted_key_stops_the_job() {
     let server = Server::start();
     let mut run = start_job(&server, &[], ENDS_CLEANLY);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     let outcome = run.finish();
     let got_term = outcome.stdout_text().ends_with("bye\n");
     outcome.check(got_term, "a job that got TERM");
@@ -42,7 +42,7 @@ fn losing_the_lock_stops_the_job_and_spares_the_new_holder() {
     let mut run = start_job(&server, &[], ENDS_CLEANLY);
     let value =
         r#"{"token":"x","holder":"ci@runner-9","pid":7,"program":"p","since":"2026-11-30T07:02:11Z"}"#;
-    server.redis.tell(&["SET", KEY, value, "PX", "60000"]);
+    server.redis.send(&["SET", KEY, value, "PX", "60000"]);
     run.finish()
         .stdout_contains("bye")
         .stderr_contains("redlock-run: lost lock 'job' after ")
@@ -63,7 +63,7 @@ fn the_loss_message_names_no_holder_if_the_new_one_is_unknown() {
     let mut run = run.spawn();
     run.job();
     proxy.set(Mode::Delay(Duration::from_millis(300)));
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let outcome = run.finish();
     let text = outcome.stderr_text();
     outcome.check(text.contains("the key is not ours any more; stopping"), "a message that names no holder");
@@ -74,8 +74,8 @@ fn the_loss_message_names_no_holder_if_the_new_one_is_unknown() {
 fn a_key_that_changes_its_type_counts_as_a_lost_lock() {
     let server = Server::start();
     let mut run = start_job(&server, &[], ENDS_CLEANLY);
-    server.redis.tell(&["DEL", KEY]);
-    server.redis.tell(&["RPUSH", KEY, "x"]);
+    server.redis.send(&["DEL", KEY]);
+    server.redis.send(&["RPUSH", KEY, "x"]);
     run.finish().stdout_contains("bye").stderr_contains("lost lock 'job'").expect_status(79);
     assert_eq!(server.redis.query::<u64>(&["LLEN", KEY]), 1);
 }
@@ -84,7 +84,7 @@ fn a_key_that_changes_its_type_counts_as_a_lost_lock() {
 fn a_job_that_ignores_term_is_killed_after_the_grace_period() {
     let server = Server::start();
     let mut run = start_job(&server, &[], IGNORES_TERM);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish().any_output().stderr_contains("SIGKILL").within(Duration::from_secs(15)).expect_status(79);
     assert!(run.processes().is_empty());
 }
@@ -96,7 +96,7 @@ fn a_job_that_cleans_up_within_the_grace_period_is_not_killed() {
     let script = "trap 'sleep 0.2; echo clean; exit 5' TERM; echo $$; while :; do sleep 0.02; done";
     let mut run = sh(&server, &["--ttl", "8s"], script).spawn();
     run.job();
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish()
         .stdout_contains("clean")
         .stderr_contains("lost lock 'job'")
@@ -109,7 +109,7 @@ fn with_kill_after_zero_term_and_kill_come_together() {
     let server = Server::start();
     let script = "trap 'sleep 1; echo late' TERM; echo $$; while :; do sleep 0.02; done";
     let mut run = start_job(&server, &["--kill-after", "0"], script);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     let outcome = run.finish();
     let late = outcome.stdout_text().contains("late");
     outcome.check(!late, "no time to clean up");
@@ -121,7 +121,7 @@ fn the_signal_option_replaces_term() {
     let server = Server::start();
     let script = "trap 'echo usr1; exit 0' USR1; echo $$; while :; do sleep 0.02; done";
     let mut run = start_job(&server, &["--signal", "USR1"], script);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish().stdout_contains("usr1").stderr_contains("lost lock 'job'").expect_status(79);
 }
 
@@ -147,7 +147,7 @@ fn assert_release_reports_loss(changes: &[&[&str]], script_end: &str, status: i3
     let url = server.url();
     let outcome = finish_after(&mut server, &url, script_end, |server| {
         for change in changes {
-            server.redis.tell(change);
+            server.redis.send(change);
         }
     });
     outcome.stderr_contains("lost").expect_status(status);
@@ -251,7 +251,7 @@ fn a_loss_is_detected_even_after_redis_closed_the_idle_connection() {
                 let clients: String = server.redis.query(&["CLIENT", "LIST"]);
                 clients.lines().count() == 1
             });
-            server.redis.tell(&["DEL", KEY]);
+            server.redis.send(&["DEL", KEY]);
         });
         outcome.any_output().expect_status(79);
     }
@@ -263,7 +263,7 @@ fn assert_only_warns(script_end: &str, status: i32) {
     let gate = Gate::new(&server);
     let script = format!("trap 'echo term' TERM; echo $$; {}; {script_end}", gate.wait());
     let mut run = start_job(&server, &["--on-lost", "warn"], &script);
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     run.wait_for_stderr("lost lock 'job'");
     gate.open();
     let outcome = run.finish();
@@ -357,7 +357,7 @@ fn another_run_can_take_the_lock_that_was_lost() {
     let server = Server::start();
     let mut run = sh(&server, &["--ttl", "1s"], SLEEPS).spawn();
     let job: Process = run.job();
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
     run.finish().any_output().expect_status(79);
     assert!(job.is_dead());

@@ -66,9 +66,9 @@ fn loss_is_reported(seed: u64, number: u64) -> bool {
     let mut run = sh(&server, &["--ttl", "20s"], &script).env("REDLOCK_RUN_URL", url).spawn();
     run.job();
     match loss {
-        Loss::Deleted => server.redis.tell(&["DEL", KEY]),
-        Loss::Taken => server.redis.tell(&["SET", KEY, "another's"]),
-        Loss::OtherType => server.redis.tell(&[
+        Loss::Deleted => server.redis.send(&["DEL", KEY]),
+        Loss::Taken => server.redis.send(&["SET", KEY, "another's"]),
+        Loss::OtherType => server.redis.send(&[
             "EVAL",
             "redis.call('DEL', KEYS[1]) return redis.call('RPUSH', KEYS[1], 'x')",
             "1",

@@ -13,7 +13,7 @@ use crate::support::{Mode, Proxy, Server, wait_until};
 fn a_lock_whose_reply_was_lost_is_given_back() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
-    proxy.set(Mode::SwallowReplies);
+    proxy.set(Mode::DropReplies);
     sh(&server, &["-n", "--command-timeout", "300ms", "--ttl", "60s"], "echo ran")
         .env("REDLOCK_RUN_URL", proxy.url())
         .finish()
@@ -40,7 +40,7 @@ fn a_lock_that_a_paused_redis_grants_after_the_timeout_is_released() {
 fn after_a_lost_reply_the_next_attempt_succeeds_with_a_new_token() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
-    proxy.set(Mode::SwallowReplies);
+    proxy.set(Mode::DropReplies);
     let options = ["-w", "30s", "--command-timeout", "300ms", "--ttl", "60s"];
     let run = sh(&server, &options, "echo ran").env("REDLOCK_RUN_URL", proxy.url());
     let mut run = run.spawn();

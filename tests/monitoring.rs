@@ -21,7 +21,7 @@ fn max_age_applies_to_the_last_successful_run() {
     let server = Server::start();
     let age = |age: &str| status(&server, &["--max-age", age, KEY]);
     age("25h").stdout("job: no success is known\n").expect_status(1);
-    server.redis.tell(&["SET", "job:fence", "7"]);
+    server.redis.send(&["SET", "job:fence", "7"]);
     status(&server, &["--max-age", "25h"]).expect_status(0);
     sh(&server, &[], "exit 3").finish().expect_status(3);
     age("25h").stdout_contains("job: no success is known; last run exit 3, today ").expect_status(1);
@@ -87,7 +87,7 @@ fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
     let last = server.redis.get("job:last").expect("a record");
     let mut last: Value = serde_json::from_str(&last).expect("JSON");
     last["since"] = "2026-12-01T03:00:00.000Z".into();
-    server.redis.tell(&["SET", "job:last", &last.to_string()]);
+    server.redis.send(&["SET", "job:last", &last.to_string()]);
     overdue(&[]).expect_status(0);
     pass(&server, 74);
     overdue(&[KEY]).expect_status(0);
@@ -98,17 +98,17 @@ fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
 
     Run::on(&server, ["acquire", "--ttl", "1h", KEY]).finish().any_output().expect_status(0);
     overdue(&[]).stdout_contains("; paused for ").expect_status(1);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
 
     // A running job is not overdue, unless it started so long ago that it seems to hang.
     let mut run = holding(&server, &["--ttl", "1h"]);
     overdue(&[]).expect_status(0);
     let mut value: Value = serde_json::from_str(&server.redis.get(KEY).expect("held")).expect("JSON");
     let since = std::mem::replace(&mut value["since"], "2026-12-01T03:00:00.000Z".into());
-    server.redis.tell(&["SET", KEY, &value.to_string(), "KEEPTTL"]);
+    server.redis.send(&["SET", KEY, &value.to_string(), "KEEPTTL"]);
     overdue(&[]).stdout_contains("; running for ").expect_status(1);
     value["since"] = since;
-    server.redis.tell(&["SET", KEY, &value.to_string(), "KEEPTTL"]);
+    server.redis.send(&["SET", KEY, &value.to_string(), "KEEPTTL"]);
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
     // A manual run without --once-per counts too.

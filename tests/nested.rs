@@ -118,7 +118,7 @@ fn an_inner_run_survives_lost_replies_to_join_renew_and_release() {
     let gate = Gate::new(&server);
     let options = format!("--url {} --ttl 6s -w 30s --command-timeout 300ms", proxy.url());
     let wait = gate.wait();
-    proxy.set(Mode::SwallowReplies);
+    proxy.set(Mode::DropReplies);
     let script = format!("{}; echo $?; exec sleep 600", inner(&options, &format!("echo in; {wait}")));
     let mut outer = sh(&server, &[], &script).spawn();
     // Joining.
@@ -127,12 +127,12 @@ fn an_inner_run_survives_lost_replies_to_join_renew_and_release() {
     outer.wait_for_stdout("in\n");
     assert_eq!(holders(&server), 2);
     // Renewing: 2 s is longer than the renewal interval and shorter than the lease.
-    proxy.set(Mode::SwallowReplies);
+    proxy.set(Mode::DropReplies);
     stays("both runs hold the lock", Duration::from_secs(2), || holders(&server) == 2);
     proxy.set(Mode::Pass);
     stays("both runs hold the lock", Duration::from_secs(4), || holders(&server) == 2);
     // Releasing.
-    proxy.set(Mode::SwallowReplies);
+    proxy.set(Mode::DropReplies);
     gate.open();
     wait_until("the inner run has released its hold", SOON, || holders(&server) == 1);
     proxy.set(Mode::Pass);
@@ -155,7 +155,7 @@ fn the_same_key_in_another_database_or_server_is_a_separate_lock() {
         let inner_server = if url == other.url() { &other } else { &server };
         let db = if url == other.url() { "0" } else { "3" };
         let set = format!("redis.call('SELECT', '{db}') return redis.call('SET', 'job', 'x', 'PX', 60000)");
-        inner_server.redis.tell(&["EVAL", &set, "0"]);
+        inner_server.redis.send(&["EVAL", &set, "0"]);
         sh(&server, &[], &inner_run).finish().any_output().expect_status(75);
     }
 }
@@ -193,7 +193,7 @@ fn an_unrelated_holder_with_an_ancestors_pid_is_not_taken_for_an_outer_run() {
     let mut run = sh(&server, &[], &script).in_dir(server.dir()).spawn();
     wait_until("the lock is taken", SOON, || server.redis.exists(KEY));
     let value = server.redis.get(KEY).expect("the lock").replace("\"token\":\"", "\"token\":\"x");
-    server.redis.tell(&["SET", "another", &value, "PX", "60000"]);
+    server.redis.send(&["SET", "another", &value, "PX", "60000"]);
     gate.open();
     run.finish().stdout("75\n").stderr_contains("held by").expect_status(0);
 }
@@ -276,11 +276,11 @@ fn twenty_thousand_random_steps_match_a_model_of_the_lock() {
                 }
             }
             95..98 => {
-                server.redis.tell(&["DEL", KEY]);
+                server.redis.send(&["DEL", KEY]);
                 lock = Lock::Free;
             }
             _ => {
-                server.redis.tell(&["SET", KEY, "{\"token\":7}"]);
+                server.redis.send(&["SET", KEY, "{\"token\":7}"]);
                 lock = Lock::Foreign;
             }
         }

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::rng::Rng;
 use crate::support::wait::SOON;
-use crate::support::{Run, Running, Server, side_by_side, trials, wait_until};
+use crate::support::{Run, Running, Server, in_parallel, trials, wait_until};
 
 /// Starts a deployment whose job appends `number` to the file `live`.
 fn deploy(urls: &str, dir: &Path, options: &[&str], number: u64) -> Running {
@@ -57,7 +57,7 @@ fn burst_breaks_order(trial: u32, nodes: usize, use_newest: bool) -> bool {
 
 #[test]
 fn an_older_run_never_follows_a_newer_one() {
-    side_by_side(trials(6), |trial| {
+    in_parallel(trials(6), |trial| {
         assert!(!burst_breaks_order(trial, if trial % 2 == 0 { 1 } else { 3 }, true), "trial {trial}");
     });
 }
@@ -126,7 +126,7 @@ fn invalid_numbers_and_option_combinations_are_rejected() {
         let outcome = sh(&server, &[&["--newest", "1"], other].concat(), "true").finish();
         outcome.stderr_contains("contradict").expect_status(78);
     }
-    server.redis.tell(&["SET", "job:newest", "another application's"]);
+    server.redis.send(&["SET", "job:newest", "another application's"]);
     let outcome = sh(&server, &["--newest", "1"], "true").finish();
     outcome.stderr_contains("'job:newest'").expect_status(76);
 }

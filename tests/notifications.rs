@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use crate::support::cluster::Cluster;
 use crate::support::jobs::{KEY, SLEEPS, sh};
-use crate::support::sentinels::{MASTER, Watched};
+use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Proxy, Run, Running, Server, trials, wait_until};
 
@@ -30,10 +30,10 @@ fn a_lock_that_is_deleted_or_taken_ends_its_job_at_once() {
     for args in [&["DEL", KEY][..], &["SET", KEY, "another's"], &["PEXPIRE", KEY, "1"]] {
         let run = sh(&server, &[], SLEEPS).spawn();
         wait_until("the run has subscribed", SOON, || subscribers(&server) == 1);
-        let took = time_to_exit(run, || server.redis.tell(args));
+        let took = time_to_exit(run, || server.redis.send(args));
         println!("{args:?}: {took:?}");
         assert!(took < Duration::from_secs(3), "{took:?}");
-        server.redis.tell(&["DEL", KEY]);
+        server.redis.send(&["DEL", KEY]);
         wait_until("the subscription has ended", SOON, || subscribers(&server) == 0);
     }
 }
@@ -91,7 +91,7 @@ fn term_comes_at_once_on_three_nodes() {
 
 #[test]
 fn term_comes_at_once_with_sentinel() {
-    let watched = Watched::start(2, None, None);
+    let watched = SentinelGroup::start(2, None, None);
     measure_term_latency(&watched.servers, 1, &watched.urls(), &["--sentinel", MASTER]);
 }
 
@@ -120,7 +120,7 @@ fn without_acl_rights_for_tracking_a_renewal_detects_the_loss() {
     let server = Server::start();
     let rights = "+eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush +lpush +lrange";
     let args = ["ACL", "SETUSER", "jobs", "on", ">secret", "~*"].into_iter().chain(rights.split(' '));
-    server.redis.tell(&args.collect::<Vec<_>>());
+    server.redis.send(&args.collect::<Vec<_>>());
     let args = ["--key", KEY, "--ttl", "8s", "--user", "jobs", "--", "sh", "-c", SLEEPS];
     let run = || Run::on(&server, args).env("REDLOCK_RUN_PASSWORD", "secret").spawn();
     let mut run = run();
@@ -128,7 +128,7 @@ fn without_acl_rights_for_tracking_a_renewal_detects_the_loss() {
     let before = server.redis.calls("pexpire");
     wait_until("the lease is renewed", SOON, || server.redis.calls("pexpire") > before + 1);
     assert_eq!(subscribers(&server), 0);
-    time_to_exit(run, || server.redis.tell(&["DEL", KEY]));
+    time_to_exit(run, || server.redis.send(&["DEL", KEY]));
 }
 
 /// twemproxy closes the connection on any unknown command.

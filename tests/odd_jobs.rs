@@ -6,11 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
+use crate::support::job_dir::chmod;
 use crate::support::jobs::{KEY, SLEEPS, sh};
-use crate::support::lease::held_until_dead;
-use crate::support::nest::make_accessible;
+use crate::support::lease::assert_held_until_dead;
 use crate::support::wait::{SOON, stays};
-use crate::support::{Nest, Process, Proxy, Run, Running, Server, container, tools, trials, wait_until};
+use crate::support::{JobDir, Process, Proxy, Run, Running, Server, container, tools, trials, wait_until};
 
 /// A run of `script` in its own mount namespace, which the shell command `setup` changes first.
 fn in_changed_mounts(server: &Server, setup: &str, options: &str, script: &str) -> Run {
@@ -25,14 +25,14 @@ fn when_the_jobs_shell_is_killed_its_children_end_before_the_lock_is_free() {
     for (signal, child) in
         [("KILL", "exec sleep 600"), ("SEGV", "trap '' TERM; while :; do sleep 0.05; done")]
     {
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let script = format!("ulimit -c 0; ({child}) & echo $!; read -r _ <gate; kill -{signal} $$");
-        fs::write(nest.dir().join("go"), "").expect("a file");
-        nix::unistd::mkfifo(&nest.dir().join("gate"), nix::sys::stat::Mode::S_IRWXU).expect("a fifo");
-        let mut run = sh(&server, &["--kill-after", "500ms"], &script).in_dir(nest.dir()).spawn();
+        fs::write(dir.path().join("go"), "").expect("a file");
+        nix::unistd::mkfifo(&dir.path().join("gate"), nix::sys::stat::Mode::S_IRWXU).expect("a fifo");
+        let mut run = sh(&server, &["--kill-after", "500ms"], &script).in_dir(dir.path()).spawn();
         let child = run.job();
-        fs::write(nest.dir().join("gate"), "\n").expect("the shell reads it");
-        held_until_dead(&server, &[child]);
+        fs::write(dir.path().join("gate"), "\n").expect("the shell reads it");
+        assert_held_until_dead(&server, &[child]);
         let outcome = run.finish();
         outcome.check(outcome.code().is_none(), "the signal that killed the shell");
         assert!(!server.redis.exists(KEY));
@@ -65,7 +65,7 @@ fn a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost() {
     let test = "a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost";
     let Some(python) = tools::python(test) else { return };
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let code = "import ctypes, os, threading, time\n\
                 os.setsid()\n\
                 def beat():\n\
@@ -74,15 +74,15 @@ fn a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost() {
                 \x20       time.sleep(0.02)\n\
                 threading.Thread(target=beat).start()\n\
                 ctypes.CDLL(None).pthread_exit(None)\n";
-    nest.script("threads", code);
+    dir.script("threads", code);
     // The subshell exits, which makes the process an orphan.
     let script = format!("trap '' TERM; ({python} threads &); exec sleep 600");
-    let mut run = sh(&server, &["--ttl", "2s"], &script).in_dir(nest.dir()).spawn();
-    wait_until("the second thread runs", SOON, || nest.has("beats"));
-    server.redis.tell(&["DEL", KEY]);
+    let mut run = sh(&server, &["--ttl", "2s"], &script).in_dir(dir.path()).spawn();
+    wait_until("the second thread runs", SOON, || dir.has("beats"));
+    server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
-    let beats = nest.read("beats");
-    stays("the thread has stopped writing", Duration::from_millis(300), || nest.read("beats") == beats);
+    let beats = dir.read("beats");
+    stays("the thread has stopped writing", Duration::from_millis(300), || dir.read("beats") == beats);
 }
 
 #[test]
@@ -113,29 +113,29 @@ fn with_standard_descriptors_closed_no_message_is_written_to_redis() {
 }
 
 /// A server and a directory that every user can access. Returns `None` without root, which switching users requires.
-fn set_up_for_all_users(test: &str) -> Option<(Server, Nest)> {
-    let (server, nest) = tools::root(test).then(|| (Server::start(), Nest::new()))?;
-    for path in [server.dir(), nest.dir()] {
-        make_accessible(path, 0o755);
+fn set_up_for_all_users(test: &str) -> Option<(Server, JobDir)> {
+    let (server, dir) = tools::root(test).then(|| (Server::start(), JobDir::new()))?;
+    for path in [server.dir(), dir.path()] {
+        chmod(path, 0o755);
     }
-    make_accessible(&server.socket(), 0o777);
-    Some((server, nest))
+    chmod(&server.socket(), 0o777);
+    Some((server, dir))
 }
 
 /// A job started through `sudo` belongs to another user, so redlock-run may not signal it.
 #[test]
 fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
     let test = "a_job_that_cannot_be_signalled_is_reported_as_another_users";
-    let Some((server, nest)) = set_up_for_all_users(test) else { return };
-    let sudo = nest.dir().join("sudo");
+    let Some((server, dir)) = set_up_for_all_users(test) else { return };
+    let sudo = dir.path().join("sudo");
     fs::copy("/usr/bin/setpriv", &sudo).expect("a copy");
-    make_accessible(&sudo, 0o4755);
-    let program = nest.program_for_everybody();
+    chmod(&sudo, 0o4755);
+    let program = dir.world_executable_copy();
     let line = format!("exec {program} --ttl 2s --key {KEY} -- ./sudo --reuid=0 --clear-groups sleep 600");
     let args = ["--reuid=65534", "--clear-groups", "sh", "-c", &line];
-    let mut run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
-    let job = nest.one("sleep");
-    server.redis.tell(&["DEL", KEY]);
+    let mut run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let job = dir.one("sleep");
+    server.redis.send(&["DEL", KEY]);
     let outcome = run.finish();
     job.signal(SIGKILL);
     outcome.stderr_contains("runs as another user").stderr_contains("hint: ").any_output().expect_status(79);
@@ -145,8 +145,8 @@ fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
 #[test]
 fn a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease() {
     let test = "a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease";
-    let Some((server, nest)) = set_up_for_all_users(test) else { return };
-    let program = nest.program_for_everybody();
+    let Some((server, dir)) = set_up_for_all_users(test) else { return };
+    let program = dir.world_executable_copy();
     // An unused uid, since the limit counts all of a user's processes.
     let user = 61_000 + std::process::id() % 1000;
     // Seven sleeps, the shell, the wrapper and the guard make ten. The lease is 4 s, and the renewer is due after 0.5
@@ -155,7 +155,7 @@ fn a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease() {
     let line = format!("ulimit -u 10; exec {program} --ttl 4s --key {KEY} -- bash -c '{job}'");
     let reuid = format!("--reuid={user}");
     let args = [reuid.as_str(), "--clear-groups", "bash", "-c", &line];
-    let run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+    let run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     run.finish().any_output().expect_status(5);
 }
 
@@ -207,7 +207,7 @@ fn the_signal_option_works_with_a_real_time_signal() {
     let args = ["--key", KEY, "--ttl", "4s", "--signal", "RTMIN+3", "--", "bash", "-c", script];
     let mut run = Run::on(&server, args).spawn();
     run.job();
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish().stdout_contains("got it").stderr_contains("lost lock").expect_status(79);
 }
 
@@ -220,8 +220,8 @@ fn takeover(urls: &str, password: Option<&str>) -> Duration {
         }
         run.spawn()
     };
-    let nest = Nest::new();
-    let mut holder = spawn(Run::without_url(["--key", KEY, "--", "sh", "-c", SLEEPS]).in_dir(nest.dir()));
+    let dir = JobDir::new();
+    let mut holder = spawn(Run::without_url(["--key", KEY, "--", "sh", "-c", SLEEPS]).in_dir(dir.path()));
     holder.job();
     let mut waiter: Running = spawn(Run::without_url(["-q", "--key", KEY, "--", "date", "+%s.%N"]));
     // The waiter blocks after two requests. Sleep, because no one condition shows that for every kind of server.
@@ -231,7 +231,7 @@ fn takeover(urls: &str, password: Option<&str>) -> Duration {
     waiter.wait_for_stdout("\n");
     let text = waiter.finish().stdout_text();
     let began = Duration::from_secs_f64(text.trim().parse().expect("a time"));
-    let left: Vec<Process> = nest.jobs();
+    let left: Vec<Process> = dir.jobs();
     assert!(left.is_empty(), "{left:?}");
     (SystemTime::UNIX_EPOCH + began).duration_since(killed).unwrap_or_default()
 }
@@ -263,10 +263,10 @@ fn the_next_run_starts_at_once_after_the_holder_was_killed() {
 #[test]
 fn with_redis_down_the_guard_of_a_killed_run_gives_up_when_the_lease_expires() {
     let mut server = Server::start();
-    let nest = Nest::new();
-    let mut run = sh(&server, &["--ttl", "3s"], SLEEPS).in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    let mut run = sh(&server, &["--ttl", "3s"], SLEEPS).in_dir(dir.path()).spawn();
     run.job();
     server.kill();
     run.signal(SIGKILL);
-    wait_until("neither job nor guard is left", Duration::from_secs(10), || nest.processes().is_empty());
+    wait_until("neither job nor guard is left", Duration::from_secs(10), || dir.processes().is_empty());
 }

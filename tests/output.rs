@@ -48,7 +48,7 @@ fn quiet_does_not_hide_errors() {
         .expect_status(69);
     let mut run = sh(&server, &["-q", "--ttl", "4s"], "echo $$; exec sleep 600").spawn();
     run.job();
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish()
         .stdout(run.stdout_so_far())
         .stderr_contains("redlock-run: lost lock 'job'")
@@ -59,7 +59,7 @@ fn quiet_does_not_hide_errors() {
 #[test]
 fn a_successful_wait_prints_nothing() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign", "PX", "1500"]);
+    server.redis.send(&["SET", KEY, "foreign", "PX", "1500"]);
     sh(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
@@ -84,12 +84,12 @@ fn with_verbose_a_waiter_reports_each_new_holder() {
     let value = |holder: &str| {
         format!(r#"{{"token":"x","holder":"{holder}","pid":7,"program":"p","since":"2026-11-30T07:02:11Z"}}"#)
     };
-    server.redis.tell(&["SET", KEY, &value("one@a")]);
+    server.redis.send(&["SET", KEY, &value("one@a")]);
     let mut waiter = sh(&server, &["-v"], "echo ran").spawn();
     waiter.wait_for_stderr("one@a (pid 7, p)");
-    server.redis.tell(&["SET", KEY, &value("two@b")]);
+    server.redis.send(&["SET", KEY, &value("two@b")]);
     waiter.wait_for_stderr("two@b (pid 7, p)");
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     waiter.finish().any_output().expect_status(0);
 }
 
@@ -102,7 +102,7 @@ fn the_locks_value_is_escaped_and_truncated_in_messages() {
         format!("{}\u{9b}31m", "long".repeat(1000)),
     ];
     for value in values {
-        server.redis.tell(&["SET", KEY, &value]);
+        server.redis.send(&["SET", KEY, &value]);
         let outcome = sh(&server, &["-n"], "echo ran").finish();
         let text = outcome.stderr_text();
         let bad = |c: char| (c.is_control() && c != '\n') || c == '\u{202e}';
@@ -172,7 +172,7 @@ fn no_message_shows_a_password() {
 #[test]
 fn in_a_ci_log_a_long_wait_is_reported_after_ten_seconds() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let waiter = sh(&server, &["-w", "60s"], "echo ran").env("CI", "true").spawn();
     let reports = |waiter: &Running| waiter.stderr_so_far().matches("is held by").count();
     // The delay is what is being tested, so the test has to take ten seconds.
@@ -184,7 +184,7 @@ fn in_a_ci_log_a_long_wait_is_reported_after_ten_seconds() {
 #[test]
 fn redirected_stderr_has_no_colour_codes_even_with_a_colour_term() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let outcome = sh(&server, &["-n"], "true").env("TERM", "xterm-256color").finish();
     outcome.check(!outcome.stderr.contains(&0x1b), "no escape character");
     outcome.stderr_contains("job").expect_status(75);

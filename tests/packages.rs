@@ -6,31 +6,31 @@ use std::path::Path;
 
 use crate::documentation::links_lead_somewhere;
 use crate::support::jobs::write_executable;
-use crate::support::{Nest, Outcome, Run, tools};
+use crate::support::{JobDir, Outcome, Run, tools};
 
 const REPO_ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-fn in_shell(nest: &Nest, line: &str) -> Outcome {
-    let run = Run::of("sh", ["-ec", line]).env("CARGO_TARGET_DIR", nest.dir()).env("HOME", nest.dir());
-    run.env("GIT_CONFIG_NOSYSTEM", "1").in_dir(nest.dir()).finish()
+fn in_shell(dir: &JobDir, line: &str) -> Outcome {
+    let run = Run::of("sh", ["-ec", line]).env("CARGO_TARGET_DIR", dir.path()).env("HOME", dir.path());
+    run.env("GIT_CONFIG_NOSYSTEM", "1").in_dir(dir.path()).finish()
 }
 
 /// Builds a package whose program is a stub that prints "packed".
-fn pack(format: &str) -> Nest {
-    let nest = Nest::new();
-    fs::create_dir(nest.dir().join("x86_64")).expect("a directory");
-    write_executable(&nest.dir().join("x86_64/redlock-run"), "#!/bin/sh\necho packed\n", 0o755);
-    in_shell(&nest, &format!("{REPO_ROOT}/scripts/package x86_64 {format}")).any_output().expect_status(0);
-    nest
+fn pack(format: &str) -> JobDir {
+    let dir = JobDir::new();
+    fs::create_dir(dir.path().join("x86_64")).expect("a directory");
+    write_executable(&dir.path().join("x86_64/redlock-run"), "#!/bin/sh\necho packed\n", 0o755);
+    in_shell(&dir, &format!("{REPO_ROOT}/scripts/package x86_64 {format}")).any_output().expect_status(0);
+    dir
 }
 
 #[test]
 fn the_archive_contains_every_file_that_its_docs_refer_to() {
-    let nest = pack("tar");
-    in_shell(&nest, "tar -xzf dist/*.tar.gz --strip-components=1; ./redlock-run")
+    let dir = pack("tar");
+    in_shell(&dir, "tar -xzf dist/*.tar.gz --strip-components=1; ./redlock-run")
         .stdout("packed\n")
         .expect_status(0);
-    let folders = ["", "docs", "examples"].map(|folder| nest.dir().join(folder));
+    let folders = ["", "docs", "examples"].map(|folder| dir.path().join(folder));
     let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("a folder"));
     let files = files.map(|file| file.expect("a file").path());
     let pages: Vec<_> =
@@ -38,7 +38,7 @@ fn the_archive_contains_every_file_that_its_docs_refer_to() {
     assert!(pages.len() > 10, "{pages:?}");
     links_lead_somewhere(pages);
     // The archive's README tells users to install this file.
-    let manual = fs::read_to_string(nest.dir().join("share/man/man1/redlock-run.1")).expect("the manual");
+    let manual = fs::read_to_string(dir.path().join("share/man/man1/redlock-run.1")).expect("the manual");
     assert_eq!(
         manual,
         fs::read_to_string(Path::new(REPO_ROOT).join("man/redlock-run.1")).expect("the manual")
@@ -70,9 +70,9 @@ fn each_version_is_larger_than_the_one_before() {
     if tools::find(test, "git").is_none() || tools::find(test, "dpkg").is_none() {
         return;
     }
-    let nest = Nest::new();
-    fs::create_dir(nest.dir().join("scripts")).expect("a directory");
-    fs::copy(Path::new(REPO_ROOT).join("scripts/version"), nest.dir().join("scripts/version"))
+    let dir = JobDir::new();
+    fs::create_dir(dir.path().join("scripts")).expect("a directory");
+    fs::copy(Path::new(REPO_ROOT).join("scripts/version"), dir.path().join("scripts/version"))
         .expect("a copy");
     let script = r#"
         commit() {
@@ -102,6 +102,6 @@ fn each_version_is_larger_than_the_one_before() {
         commit 0.2.0 2026-12-27; grows
         commit 0.10.0 2026-12-28; git tag v0.10.0; grows"#;
     let versions = "0.1.0+20261224120000.g\n0.1.0+20261225120000.g\n0.2.0\n0.2.0+20261227120000.g\n0.10.0\n";
-    let outcome = in_shell(&nest, script);
+    let outcome = in_shell(&dir, script);
     outcome.stderr_contains("raise the version").stderr_contains("v0.3.0").stdout(versions).expect_status(0);
 }

@@ -14,7 +14,7 @@ use crate::support::network::{self, Network};
 use crate::support::rng::Rng;
 use crate::support::sentinels::{MASTER, Sentinel};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Run, Running, Server, side_by_side, trials, wait_until};
+use crate::support::{Run, Running, Server, in_parallel, trials, wait_until};
 
 /// Longer than a failover takes with the shortened timeouts.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(150);
@@ -138,7 +138,7 @@ fn jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master() {
     if !network::possible("jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master") {
         return;
     }
-    side_by_side(trials(1), |trial| {
+    in_parallel(trials(1), |trial| {
         let setup = SentinelNetwork::start(5);
         let mut holder = setup.run(0, lease(), RUNS_FOREVER);
         holder.job();
@@ -153,10 +153,10 @@ fn jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master() {
     if !network::possible("jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master") {
         return;
     }
-    side_by_side(trials(1), |trial| {
+    in_parallel(trials(1), |trial| {
         let network = Network::new(6);
         let cluster = start_cluster(&network);
-        let owner = cluster.master_of(KEY);
+        let owner = cluster.initial_master_of(KEY);
         let other_master = (owner + 1) % 3;
         let run = |host: usize, job| {
             network.on(host, || run(lease(), &[], &network.address(host), cluster.servers[0].dir(), job))
@@ -177,10 +177,10 @@ fn a_job_survives_the_failure_of_its_masters_replica() {
     }
     // On a busy machine the other nodes need a while to agree.
     let ttl = if uses_defaults() { lease() } else { Duration::from_secs(16) };
-    side_by_side(trials(1), |_| {
+    in_parallel(trials(1), |_| {
         let network = Network::new(6);
         let mut cluster = start_cluster(&network);
-        let owner = cluster.master_of(KEY);
+        let owner = cluster.initial_master_of(KEY);
         let dir = cluster.servers[0].dir().to_owned();
         let mut holder = network.on(owner, || run(ttl, &[], &network.address(owner), &dir, RUNS_FOREVER));
         holder.job();
@@ -195,7 +195,7 @@ fn a_job_survives_a_planned_failover_to_the_only_replica() {
     if !network::possible("a_job_survives_a_planned_failover_to_the_only_replica") {
         return;
     }
-    side_by_side(trials(1), |_| {
+    in_parallel(trials(1), |_| {
         let setup = SentinelNetwork::start(2);
         let mut holder = setup.run(0, Duration::from_secs(30), RUNS_FOREVER);
         holder.job();

@@ -133,7 +133,7 @@ fn a_password_is_read_from_a_file_or_variable_in_order_of_precedence() {
 fn passwords_with_any_character_work() {
     let password = "p@s/w#r?d%41:=&+ é";
     let server = Server::start_on_port(&[]);
-    server.redis.tell(&["ACL", "SETUSER", "default", "resetpass", &format!(">{password}")]);
+    server.redis.send(&["ACL", "SETUSER", "default", "resetpass", &format!(">{password}")]);
     let assert_runs = |run: Run| run.finish().stdout("ran\n").expect_status(0);
     assert_runs(sh(&server, &[], "echo ran").env("REDLOCK_RUN_PASSWORD", password));
     let encoded = percent_encoding::utf8_percent_encode(password, NON_ALPHANUMERIC);

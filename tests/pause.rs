@@ -6,7 +6,7 @@ use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::jobs::{KEY, SLEEPS};
 use crate::support::wait::SOON;
-use crate::support::{Outcome, Run, Running, Server, side_by_side, trials, wait_until};
+use crate::support::{Outcome, Run, Running, Server, in_parallel, trials, wait_until};
 
 fn run(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, args).finish()
@@ -95,7 +95,7 @@ fn the_locks_of_a_killed_acquire_expire_soon_after_its_wait_limit() {
 
 #[test]
 fn concurrent_acquires_in_opposite_order_do_not_deadlock() {
-    side_by_side(trials(8), |_| {
+    in_parallel(trials(8), |_| {
         let server = Server::start();
         let keys = ["a", "b", "c", "d", "e"];
         thread::scope(|scope| {

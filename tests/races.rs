@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use nix::libc;
 use nix::sys::signal::Signal::{self, SIGCONT, SIGHUP, SIGINT, SIGSTOP, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2};
 
-use crate::support::jobs::{Gate, KEY, QUEUES, SLEEPS, sh};
-use crate::support::nest::{WITNESS, guard_of, sleeps, untouched};
+use crate::support::job_dir::{BYSTANDER, guard_of, sleeps, untouched};
+use crate::support::jobs::{COUNTS_SIGNALS, Gate, KEY, SLEEPS, sh};
 use crate::support::tools;
 use crate::support::wait::{SOON, stays};
-use crate::support::{Nest, Process, Run, Running, Server, proc, stalls, wait_until};
+use crate::support::{JobDir, Process, Run, Running, Server, proc, stalls, wait_until};
 
 /// The bits of a mask in `/proc/PID/status`: signal N is bit N − 1.
 fn signal_mask(process: &Process, name: &str) -> u64 {
@@ -47,10 +47,10 @@ fn no_signal_is_lost_while_the_job_is_started() {
 #[test]
 fn a_signal_blocked_by_the_caller_stays_pending_in_the_job() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let args = ["--block-signal=TERM", "redlock-run", "--key", KEY, "sleep", "600"];
-    let run = Run::of("env", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
-    let job = nest.one("sleep");
+    let run = Run::of("env", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let job = dir.one("sleep");
     run.signal(SIGTERM);
     wait_until("TERM is pending in the job", SOON, || signal_mask(&job, "ShdPnd") == 1 << 14);
     sleeps(&job);
@@ -59,10 +59,10 @@ fn a_signal_blocked_by_the_caller_stays_pending_in_the_job() {
 #[test]
 fn a_signal_ignored_by_the_caller_stays_ignored() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let line = "trap '' USR1 INT; exec redlock-run --key job sleep 600";
-    let mut run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
-    let job = nest.one("sleep");
+    let mut run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let job = dir.one("sleep");
     run.signal(SIGUSR1);
     run.signal(SIGINT);
     // TERM is sent last, so the run dies of it only if USR1 and INT had no effect.
@@ -93,7 +93,7 @@ fn a_signal_storm_while_the_job_exits_does_not_change_the_status() {
         outcome.check(outcome.code() == Some(7), "the job's status");
         std::fs::remove_file(server.dir().join("gate")).expect("the gate");
         // Two signals can abort the release, which leaves the lock in place until it expires.
-        server.redis.tell(&["DEL", KEY]);
+        server.redis.send(&["DEL", KEY]);
     }
 }
 
@@ -112,7 +112,7 @@ fn a_signal_storm_while_the_job_dies_of_a_signal_does_not_change_the_status() {
         }
         run.finish().any_output().expect_signal(SIGUSR2);
         std::fs::remove_file(server.dir().join("gate")).expect("the gate");
-        server.redis.tell(&["DEL", KEY]);
+        server.redis.send(&["DEL", KEY]);
     }
 }
 
@@ -212,10 +212,10 @@ fn two_signals_while_the_job_runs_do_not_abort_the_release() {
 #[test]
 fn a_job_that_stops_itself_in_its_tstp_handler_stops_the_wrapper() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     // A busy loop, because TSTP would stop a `sleep` too, and the shell would wait for it.
     let script = "trap 'kill -STOP $$' TSTP; echo $$; while :; do :; done";
-    let mut run = sh(&server, &[], script).in_dir(nest.dir()).resumable().spawn();
+    let mut run = sh(&server, &[], script).in_dir(dir.path()).in_own_process_group().spawn();
     let (job, wrapper) = (run.job(), run.wrapper());
     run.signal(SIGTSTP);
     wait_until("both are stopped", SOON, || job.state() == 'T' && wrapper.state() == 'T');
@@ -230,9 +230,9 @@ fn a_job_that_stops_itself_in_its_tstp_handler_stops_the_wrapper() {
 #[test]
 fn a_tstp_that_the_job_ignores_does_not_stop_the_wrapper_later() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "trap '' TSTP; trap 'echo got usr1' USR1; echo $$; while :; do sleep 0.02; done";
-    let mut run = sh(&server, &[], script).in_dir(nest.dir()).resumable().spawn();
+    let mut run = sh(&server, &[], script).in_dir(dir.path()).in_own_process_group().spawn();
     let (job, wrapper) = (run.job(), run.wrapper());
     run.signal(SIGTSTP);
     run.signal(SIGUSR1);
@@ -269,12 +269,12 @@ fn a_signal_that_the_job_sends_to_the_wrapper_does_not_come_back() {
 #[test]
 fn a_job_that_signals_its_group_does_not_affect_the_caller() {
     let server = Server::start();
-    let nest = Nest::new();
-    let line = format!("{WITNESS} & redlock-run --key job sh -c 'kill -TERM 0; sleep 600'; echo $?; wait");
+    let dir = JobDir::new();
+    let line = format!("{BYSTANDER} & redlock-run --key job sh -c 'kill -TERM 0; sleep 600'; echo $?; wait");
     let mut run =
-        Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
+        Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     run.wait_for_stdout("143\n");
-    untouched(&nest.one("sleep"));
+    untouched(&dir.one("sleep"));
 }
 
 #[test]
@@ -287,14 +287,14 @@ fn a_job_that_stops_the_guard_keeps_running_with_its_lock() {
 #[test]
 fn a_job_that_kills_its_parent_is_ended_and_its_lock_released() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "setsid sh -c 'echo >there; exec tail -f /dev/null' & \
                   until [ -s there ]; do sleep 0.02; done; kill -KILL $PPID; sleep 600";
-    let run = sh(&server, &["--ttl", "60s"], script).in_dir(nest.dir());
+    let run = sh(&server, &["--ttl", "60s"], script).in_dir(dir.path());
     let outcome = run.finish();
     outcome.check(outcome.code() != Some(0), "a failure");
     outcome.check(outcome.stderr_text().contains("guard"), "a message that mentions the guard");
-    assert!(nest.jobs().is_empty(), "{:?}", nest.jobs());
+    assert!(dir.jobs().is_empty(), "{:?}", dir.jobs());
     assert!(!server.redis.exists(KEY));
 }
 
@@ -318,7 +318,7 @@ fn every_real_time_signal_kills_the_job_and_then_the_wrapper() {
 fn real_time_signals_are_neither_merged_nor_doubled() {
     let Some(python) = tools::python("real_time_signals_are_neither_merged_nor_doubled") else { return };
     let server = Server::start();
-    let mut run = Run::on(&server, ["--key", KEY, &python, "-c", QUEUES]).spawn();
+    let mut run = Run::on(&server, ["--key", KEY, &python, "-c", COUNTS_SIGNALS]).spawn();
     run.wait_for_stdout("ready\n");
     let wrapper = run.wrapper();
     for _ in 0..20 {
@@ -358,13 +358,13 @@ fn rarely_used_fatal_signals_are_forwarded_to_the_job() {
 #[test]
 fn a_signal_to_the_callers_group_reaches_the_job_once() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let script = "exec 2>/dev/null; trap 'echo term' TERM; trap 'echo end; exit 3' USR2; echo ready; \
                   while :; do sleep 0.02; done";
     let args = ["redlock-run", "--key", KEY, "sh", "-c", script];
-    let mut run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
+    let mut run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     run.wait_for_stdout("ready\n");
-    let wrapper = nest.one("redlock-run");
+    let wrapper = dir.one("redlock-run");
     let group = wrapper.stat().expect("a running wrapper").pgrp;
     assert_eq!(group, wrapper.pid);
     // SAFETY: kill(2) touches no memory; the group is the run's own.
@@ -380,8 +380,8 @@ fn a_signal_to_the_callers_group_reaches_the_job_once() {
 #[test]
 fn tstp_stops_job_and_wrapper_and_cont_resumes_both() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = sh(&server, &[], SLEEPS).in_dir(nest.dir()).resumable().spawn();
+    let dir = JobDir::new();
+    let mut run = sh(&server, &[], SLEEPS).in_dir(dir.path()).in_own_process_group().spawn();
     let (wrapper, job) = (run.wrapper(), run.job());
     for _ in 0..3 {
         run.signal(SIGTSTP);
@@ -400,11 +400,11 @@ fn terminal_stop_signals_have_no_effect_in_an_orphaned_process_group() {
     let script = "for signal in TSTP TTIN TTOU; do kill -$signal $$; done
                   trap 'kill $! 2>/dev/null; echo goes on; exit 7' USR1; sleep 600 & echo ready; wait";
     let server = Server::start();
-    let nest = Nest::new();
-    nest.script("job", script);
+    let dir = JobDir::new();
+    dir.script("job", script);
     let run = |line: &str| {
         let run = Run::of("setsid", ["sh", "-c", line]).env("REDLOCK_RUN_URL", server.url());
-        let mut run = run.in_dir(nest.dir()).spawn();
+        let mut run = run.in_dir(dir.path()).spawn();
         run.wait_for_stdout("ready\n");
         run
     };
@@ -416,7 +416,7 @@ fn terminal_stop_signals_have_no_effect_in_an_orphaned_process_group() {
     }
     // The same when the session leader is a script that calls redlock-run.
     let mut run = run("redlock-run --key job sh ./job; exit $?");
-    let wrapper = nest.one("redlock-run");
+    let wrapper = dir.one("redlock-run");
     wrapper.signal(SIGTSTP);
     wrapper.signal(SIGUSR1);
     run.finish().stdout("ready\ngoes on\n").expect_status(7);

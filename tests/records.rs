@@ -73,7 +73,7 @@ fn a_run_of_an_older_version_enters_the_history_and_keeps_the_last_success() {
     let old_record = format!(
         r#"{{"fencing":{fencing},"ended":{ended},"status":9,"holder":"root@old","pid":7,"program":"sh","since":""}}"#
     );
-    server.redis.tell(&["SET", "job:last", &old_record]);
+    server.redis.send(&["SET", "job:last", &old_record]);
     sh(&server, &[], "exit 3").finish().expect_status(3);
     assert_eq!(last_run(&server)["succeeded"], success);
     let statuses: Vec<_> = history(&server).iter().filter_map(|run| run["status"].as_i64()).collect();
@@ -87,7 +87,7 @@ fn foreign_data_at_the_history_key_is_kept_and_the_lock_is_released() {
         [&["SET", "job:runs", "theirs"], &["RPUSH", "job:runs", "theirs"], &["HSET", "job:runs", "a", "b"]];
     for value in values {
         let server = Server::start();
-        server.redis.tell(value);
+        server.redis.send(value);
         let before: Vec<u8> = server.redis.query(&["DUMP", "job:runs"]);
         sh(&server, &[], "exit 3").finish().expect_status(3);
         assert!(!server.redis.exists(KEY));
@@ -101,7 +101,7 @@ fn foreign_data_at_the_history_key_is_kept_and_the_lock_is_released() {
 fn without_access_to_the_history_key_the_other_records_are_written() {
     let server = Server::start();
     let keys = ["~job", "~job:wake", "~job:fence", "~job:last", "~job:tick"];
-    server.redis.tell(&[&["ACL", "SETUSER", "jobs", "on", ">S3cret", "+@all"][..], &keys].concat());
+    server.redis.send(&[&["ACL", "SETUSER", "jobs", "on", ">S3cret", "+@all"][..], &keys].concat());
     let run = sh(&server, &["--user", "jobs", "--once-per", "1h"], "exit 3");
     run.env("REDLOCK_RUN_PASSWORD", "S3cret").finish().expect_status(3);
     assert!(!server.redis.exists(KEY) && !server.redis.exists("job:runs"));

@@ -30,7 +30,7 @@ const ADMIN_LOGIN: &str = "AUTH administrator x";
 
 impl Refusal {
     fn check_each_phase(&self, server: &Server) {
-        server.redis.tell(&["ACL", "SETUSER", "administrator", "on", ">x", "~*", "&*", "+@all"]);
+        server.redis.send(&["ACL", "SETUSER", "administrator", "on", ">x", "~*", "&*", "+@all"]);
         let mut admin = UnixStream::connect(server.socket()).expect("a connection");
         let mut send = |lines: &[&str]| send_commands(&mut admin, lines);
         send(&[ADMIN_LOGIN]);
@@ -123,7 +123,7 @@ fn a_failed_snapshot_is_reported_in_each_phase() {
     }
     let begin = &["CONFIG SET dir /proc", "CONFIG SET save \"3600 1\"", "BGSAVE"];
     Refusal { message: "MISCONF", status: 69, begin, end: &["CONFIG SET save \"\""] }
-        .check_each_phase(&Server::start_unlocked(&[]));
+        .check_each_phase(&Server::start_with_debug(&[]));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_loading_server_is_reported_in_each_phase() {
         return;
     }
     let begin = &["DEBUG POPULATE 20000", "CONFIG SET key-load-delay 1000", "DEBUG RELOAD"];
-    let server = Server::start_unlocked(&["--loading-process-events-interval-bytes", "1024"]);
+    let server = Server::start_with_debug(&["--loading-process-events-interval-bytes", "1024"]);
     Refusal { message: "LOADING", status: 69, begin, end: &["CONFIG SET key-load-delay 0"] }
         .check_each_phase(&server);
 }
@@ -149,7 +149,7 @@ fn an_unassigned_hash_slot_is_reported_in_each_phase() {
     let slots: Vec<String> = (0..16384).map(|slot| slot.to_string()).collect();
     let command: Vec<&str> =
         ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect();
-    server.redis.tell(&command);
+    server.redis.send(&command);
     wait_until("the cluster is up", SOON, || server.redis.try_query::<bool>(&["EXISTS", KEY]).is_ok());
     let (begin, end) = (&["CLUSTER DELSLOTS 2906"], &["CLUSTER ADDSLOTS 2906"]);
     Refusal { message: "CLUSTERDOWN", status: 69, begin, end }.check_each_phase(&server);

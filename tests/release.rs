@@ -40,7 +40,7 @@ fn wake_ups_do_not_accumulate() {
 #[test]
 fn foreign_data_at_the_wake_key_is_left_alone() {
     let server = Server::start();
-    server.redis.tell(&["SET", "job:wake", "precious"]);
+    server.redis.send(&["SET", "job:wake", "precious"]);
     Run::on(&server, ["--key", KEY, "true"]).finish().expect_status(0);
     assert_eq!(server.redis.get("job:wake").as_deref(), Some("precious"));
     assert_eq!(server.redis.pttl("job:wake"), -1);

@@ -13,7 +13,7 @@ use crate::support::jobs::{Gate, KEY, write_executable};
 use crate::support::rng::Rng;
 use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Outcome, Run, Server, side_by_side, trials, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, in_parallel, trials, wait_until};
 
 const PASSWORD: &str = "secret";
 
@@ -40,40 +40,40 @@ fn releases(test: &str) -> Vec<Release> {
 
 /// A server and a directory with one version of `redlock-run`, and stubs for the commands that the READMEs call.
 struct Installation {
-    nest: Nest,
+    job_dir: JobDir,
     server: Server,
 }
 
 impl Installation {
     fn new(program: &Path) -> Self {
         let server = Server::start_on_port_with_password(&["--requirepass", PASSWORD], Some(PASSWORD));
-        let nest = Nest::new();
-        std::os::unix::fs::symlink(program, nest.dir().join("redlock-run")).expect("a link");
+        let job_dir = JobDir::new();
+        std::os::unix::fs::symlink(program, job_dir.path().join("redlock-run")).expect("a link");
         for job in
             "backup report mail import migrate sync collect load job deploy.sh test.sh backup.sh".split(' ')
         {
-            write_executable(&nest.dir().join(job), &format!("#!/bin/sh\necho {job} >>called\n"), 0o755);
+            write_executable(&job_dir.path().join(job), &format!("#!/bin/sh\necho {job} >>called\n"), 0o755);
         }
-        nest.script("password", PASSWORD);
-        Self { nest, server }
+        job_dir.script("password", PASSWORD);
+        Self { job_dir, server }
     }
 
     fn run(&self, line: &str) -> Outcome {
         let path = std::env::var("PATH").expect("PATH is set");
         Run::of("bash", ["-c", line])
-            .env("PATH", format!("{}:{path}", self.nest.dir().display()))
+            .env("PATH", format!("{}:{path}", self.job_dir.path().display()))
             .env("REDLOCK_RUN_URL", self.server.tcp_url())
             .env("REDLOCK_RUN_PASSWORD", PASSWORD)
-            .in_dir(self.nest.dir())
+            .in_dir(self.job_dir.path())
             .finish()
     }
 
     /// Runs a command line on an empty Redis. Returns its exit status and the stubs that it called.
     fn run_fresh(&self, line: &str) -> (Option<i32>, BTreeSet<String>) {
-        self.server.redis.tell(&["FLUSHALL"]);
-        self.nest.script("called", "");
+        self.server.redis.send(&["FLUSHALL"]);
+        self.job_dir.script("called", "");
         let code = self.run(line).code();
-        (code, self.nest.read("called").lines().map(str::to_owned).collect())
+        (code, self.job_dir.read("called").lines().map(str::to_owned).collect())
     }
 }
 
@@ -189,7 +189,7 @@ fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
         // Runs `writer` twice. Returns the shape of `reader`'s status during the second run, and the names of that
         // job's variables.
         let observe = |writer: &Path, reader: &Path| {
-            installed.server.redis.tell(&["FLUSHALL"]);
+            installed.server.redis.send(&["FLUSHALL"]);
             let (writer, reader) = (writer.display(), reader.display());
             let inspect = format!("sh -c 'REDLOCK_RUN_PASSWORD={PASSWORD} {reader} status --json job; env'");
             let text = installed
@@ -236,7 +236,7 @@ fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
                 (Some(0), BTreeSet::from(["backup".to_owned()])),
                 "{ticks}"
             );
-            assert_eq!(installed.nest.read("called"), "backup", "must run once: {ticks}");
+            assert_eq!(installed.job_dir.read("called"), "backup", "must run once: {ticks}");
             let nested = format!("{first} -n -k job {second} -n -k job load");
             assert_eq!(
                 installed.run_fresh(&nested),
@@ -254,16 +254,16 @@ const WORK: &str = "exec 9>>working; flock -n 9 || echo overlap >>overlaps
 #[test]
 fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
     let releases = releases("old_and_new_programs_exclude_each_other_although_some_are_killed");
-    let (server, nest) = (Server::start(), Nest::new());
+    let (server, job_dir) = (Server::start(), JobDir::new());
     let programs: Vec<&Path> = releases.iter().map(|old| &*old.program).chain([PROGRAM.as_ref()]).collect();
     if programs.len() == 1 {
         return;
     }
-    side_by_side(trials(150), |trial| {
+    in_parallel(trials(150), |trial| {
         let mut rng = Rng::new(0, trial.into());
         let args = ["--key", KEY, "--ttl", "1s", "-q", "--", "bash", "-c", WORK];
         let run =
-            Run::of(rng.one_of(&programs), args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+            Run::of(rng.one_of(&programs), args).env("REDLOCK_RUN_URL", server.url()).in_dir(job_dir.path());
         let mut run = run.spawn();
         if rng.chance(15) {
             std::thread::sleep(rng.length(Duration::ZERO..Duration::from_millis(150)));
@@ -273,9 +273,9 @@ fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
             run.finish().expect_status(0);
         }
     });
-    assert!(!nest.has("overlaps"), "two jobs overlapped");
+    assert!(!job_dir.has("overlaps"), "two jobs overlapped");
     let tokens: Vec<u64> =
-        nest.read("tokens").lines().map(|token| token.parse().expect("a number")).collect();
+        job_dir.read("tokens").lines().map(|token| token.parse().expect("a number")).collect();
     assert!(tokens.is_sorted_by(|a, b| a < b), "fencing tokens did not grow: {tokens:?}");
 }
 

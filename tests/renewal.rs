@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::jobs::{Gate, KEY, holding, on_a_short_lease, sh};
+use crate::support::jobs::{Gate, KEY, holding, retry_if_stalled, sh};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Proxy, Running, Server, wait_until};
 
@@ -60,7 +60,7 @@ fn the_lock_survives_a_job_five_times_as_long_as_its_ttl() {
 fn a_renewal_never_shortens_the_lease() {
     let server = Server::start();
     let _run = holding(&server, &["--ttl", "3s"]);
-    server.redis.tell(&["PEXPIRE", KEY, "60000"]);
+    server.redis.send(&["PEXPIRE", KEY, "60000"]);
     let before = server.redis.calls("eval");
     wait_until("two more renewals were sent", SOON, || server.redis.calls("eval") >= before + 2);
     // 60 s, minus the time that the two renewals took.
@@ -73,7 +73,7 @@ fn a_holder_reconnects_without_disturbing_the_job() {
     let gate = Gate::new(&server);
     let run = start_job(&server, &["--ttl", "3s"], &gate, &server.url());
     for _ in 0..2 {
-        server.redis.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+        server.redis.send(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
         wait_for_renewals(&server, 1);
     }
     finish_undisturbed(&server, run, &gate);
@@ -85,17 +85,17 @@ fn flushed_scripts_are_sent_again_unseen() {
     let gate = Gate::new(&server);
     let run = start_job(&server, &["--ttl", "3s"], &gate, &server.url());
     for _ in 0..2 {
-        server.redis.tell(&["SCRIPT", "FLUSH"]);
+        server.redis.send(&["SCRIPT", "FLUSH"]);
         wait_for_renewals(&server, 1);
     }
-    server.redis.tell(&["SCRIPT", "FLUSH"]);
+    server.redis.send(&["SCRIPT", "FLUSH"]);
     finish_undisturbed(&server, run, &gate);
 }
 
 #[test]
 fn idle_connections_may_be_cut_between_extensions() {
     let server = Server::start();
-    server.redis.tell(&["CONFIG", "SET", "timeout", "1"]);
+    server.redis.send(&["CONFIG", "SET", "timeout", "1"]);
     let gate = Gate::new(&server);
     // Renewals are 2.16 s apart, so the server closes the idle connection before each one.
     let run = start_job(&server, &["--ttl", "9s"], &gate, &server.url());
@@ -106,7 +106,7 @@ fn idle_connections_may_be_cut_between_extensions() {
 #[test]
 fn the_release_reconnects_if_the_connection_was_closed() {
     let server = Server::start();
-    server.redis.tell(&["CONFIG", "SET", "timeout", "1"]);
+    server.redis.send(&["CONFIG", "SET", "timeout", "1"]);
     let gate = Gate::new(&server);
     // Nothing is sent between acquire and release: the first renewal is due after 30 s.
     let run = start_job(&server, &["--ttl", "30m"], &gate, &server.url());
@@ -163,7 +163,7 @@ fn slow_replies_do_no_harm() {
 /// Runs a 7 s job with a 9 s lease; without a renewal it would get TERM after 6.4 s. Each reply takes `delay`. The
 /// first connection is closed while idle, so the renewal has to reconnect.
 fn assert_renewed_with_slow_replies(delay: Duration, database: &str, options: &[&str]) {
-    let outcome = on_a_short_lease(Duration::from_millis(500), || {
+    let outcome = retry_if_stalled(Duration::from_millis(500), || {
         let server = Server::start();
         let proxy = Proxy::on_socket(&server);
         proxy.set(Mode::Delay(delay));
@@ -171,7 +171,7 @@ fn assert_renewed_with_slow_replies(delay: Duration, database: &str, options: &[
         let options = [&["--ttl", "9s"], options].concat();
         let mut run = sh(&server, &options, "echo $$; exec sleep 7").env("REDLOCK_RUN_URL", url).spawn();
         run.job();
-        server.redis.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+        server.redis.send(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
         run.finish()
     });
     outcome.any_output().expect_status(0);
@@ -193,7 +193,7 @@ fn a_holder_goes_on_under_memory_pressure() {
     let server = Server::start();
     let gate = Gate::new(&server);
     let run = start_job(&server, &["--ttl", "3s"], &gate, &server.url());
-    server.redis.tell(&["CONFIG", "SET", "maxmemory", "1"]);
+    server.redis.send(&["CONFIG", "SET", "maxmemory", "1"]);
     wait_for_renewals(&server, 5);
     finish_undisturbed(&server, run, &gate);
 }

@@ -9,7 +9,7 @@ use nix::unistd::mkfifo;
 
 use crate::support::certificates::Certificates;
 use crate::support::jobs::{Gate, KEY, sh};
-use crate::support::sentinels::{MASTER, Watched};
+use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Running, Server, wait_until};
 
@@ -26,12 +26,12 @@ fn replace(file: &Path, text: &str) {
 /// Replaces the password of the user `runner`, and closes all connections.
 fn rotate(server: &Server, password: &str) {
     let password = format!(">{password}");
-    server.redis.tell(&["ACL", "SETUSER", "runner", "on", "resetpass", &password, "~*", "+@all"]);
+    server.redis.send(&["ACL", "SETUSER", "runner", "on", "resetpass", &password, "~*", "+@all"]);
     disconnect_clients(server);
 }
 
 fn disconnect_clients(server: &Server) {
-    server.redis.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+    server.redis.send(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
 }
 
 /// Asserts that the lock is renewed for longer than its lease, and lets the job end.
@@ -92,7 +92,7 @@ fn holder_and_waiter_reread_a_rotated_password_from_the_settings_file() {
 #[test]
 fn a_waiter_that_logged_in_before_retries_until_its_password_file_is_updated() {
     let (server, file) = server_with_password_file();
-    server.redis.tell(&["SET", KEY, "another tool's", "PX", "600000"]);
+    server.redis.send(&["SET", KEY, "another tool's", "PX", "600000"]);
     let name = file.to_str().expect("a path");
     let options = ["-v", "--user", "runner", "--password-file", name];
     let mut waiter = sh(&server, &options, "echo mine").spawn();
@@ -100,13 +100,13 @@ fn a_waiter_that_logged_in_before_retries_until_its_password_file_is_updated() {
     rotate(&server, "second");
     waiter.wait_for_stderr("wrong user name or password");
     replace(&file, "second\n");
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     waiter.finish().stdout("mine\n").any_output().expect_status(0);
 }
 
 #[test]
 fn a_holder_rereads_a_rotated_password_file_with_sentinel() {
-    let watched = Watched::start(1, None, None);
+    let watched = SentinelGroup::start(1, None, None);
     let server = &watched.servers[0];
     rotate(server, "first");
     let file = server.dir().join("password");
@@ -166,7 +166,7 @@ fn a_holder_rereads_a_rotated_ca_certificate() {
     let (run, gate) = start_job(&server, |script| sh(&server, &options, script));
     copy("itself.crt");
     let [cert, key] = ["itself.crt", "itself.key"].map(|name| files.file(name));
-    server.redis.tell(&["CONFIG", "SET", "tls-cert-file", &cert, "tls-key-file", &key]);
+    server.redis.send(&["CONFIG", "SET", "tls-cert-file", &cert, "tls-key-file", &key]);
     disconnect_clients(&server);
     assert_keeps_lock(&server, run, &gate);
 }

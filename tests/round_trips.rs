@@ -46,7 +46,7 @@ fn a_run_with_a_password_costs_two_round_trips() {
 #[test]
 fn a_run_with_credentials_in_the_url_costs_two_round_trips() {
     let server = Server::start();
-    server.redis.tell(&["ACL", "SETUSER", "jobs", "on", ">S3cret", "~job*", "+@all"]);
+    server.redis.send(&["ACL", "SETUSER", "jobs", "on", ">S3cret", "~job*", "+@all"]);
     let proxy = Proxy::on_port(&server);
     let url = proxy.url().replace("redis://", "redis://jobs:S3cret@");
     assert_round_trips(&proxy, run_via_proxy(&server, &proxy, &["--url", &url]), 2);
@@ -65,7 +65,7 @@ fn selecting_a_database_costs_a_third_round_trip() {
 #[test]
 fn an_attempt_on_a_held_lock_costs_one_round_trip() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let proxy = Proxy::on_socket(&server);
     run_via_proxy(&server, &proxy, &["-n", "-q"]).finish().expect_status(75);
     assert_eq!(proxy.seen().round_trips, 1);

@@ -324,7 +324,7 @@ pub(crate) fn pass(server: &Server, minutes: i64) {
         phase: tick_record.tick.phase.map(earlier),
         ..tick_record.tick
     };
-    server.redis.tell(&["SET", "job:tick", &serde_json::to_string(&tick_record).expect("JSON")]);
+    server.redis.send(&["SET", "job:tick", &serde_json::to_string(&tick_record).expect("JSON")]);
 }
 
 /// Starts a run and returns whether it executed its job.
@@ -405,7 +405,7 @@ fn tick_records_are_compatible_with_the_first_releases_in_both_directions() {
     for (minutes, is_done) in [(0, true), (44, true), (46, false)] {
         let tick = current[8..from].parse::<i64>().expect("a number");
         let earlier = old_format.replace(&tick.to_string(), &(tick - 60_000 * minutes).to_string());
-        server.redis.tell(&["SET", "job:tick", &earlier]);
+        server.redis.send(&["SET", "job:tick", &earlier]);
         assert_eq!(job_runs(&server, "1h"), !is_done, "after {minutes} minutes");
     }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::jobs::{Gate, KEY, SLEEPS};
-use crate::support::sentinels::{MASTER, Watched};
+use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Run, side_by_side, trials, wait_until};
+use crate::support::{Run, in_parallel, trials, wait_until};
 
 /// `redlock-run --key job OPTIONS -- sh -c SCRIPT`, configured to use the Sentinels.
-fn run(watched: &Watched, options: &[&str], script: &str) -> Run {
+fn run(watched: &SentinelGroup, options: &[&str], script: &str) -> Run {
     let job = ["--", "sh", "-c", script];
     let run = Run::without_url(["--key", KEY, "--sentinel", MASTER].iter().chain(options).chain(&job));
     run.env("REDLOCK_RUN_URL", watched.urls())
@@ -19,7 +19,7 @@ fn run(watched: &Watched, options: &[&str], script: &str) -> Run {
 #[test]
 fn holder_and_waiter_survive_a_failover() {
     for _ in 0..trials(1) {
-        let watched = Watched::start(2, None, None);
+        let watched = SentinelGroup::start(2, None, None);
         let gate = Gate::new(&watched.servers[0]);
         let mut holder = run(&watched, &["--ttl", "20s"], &format!("echo $$; {}", gate.wait())).spawn();
         holder.job();
@@ -39,8 +39,8 @@ fn holder_and_waiter_survive_a_failover() {
 /// Each job also locks a file, which detects overlaps.
 #[test]
 fn jobs_never_overlap_during_a_failover() {
-    side_by_side(trials(2), |trial| {
-        let watched = Watched::start(2, None, None);
+    in_parallel(trials(2), |trial| {
+        let watched = SentinelGroup::start(2, None, None);
         let dir = watched.servers[0].dir();
         let job = "flock -n alone sleep $(awk -v n=$$ 'BEGIN { print n % 20 ? 0.02 : 2 }') || echo overlap";
         let script = format!(
@@ -76,7 +76,7 @@ fn jobs_never_overlap_during_a_failover() {
 #[test]
 fn a_master_cut_off_from_its_replicas_neither_grants_nor_renews_locks() {
     for _ in 0..trials(1) {
-        let watched = Watched::start(2, None, None);
+        let watched = SentinelGroup::start(2, None, None);
         let mut holder = run(&watched, &["--ttl", "4s"], SLEEPS).spawn();
         let job = holder.job();
         watched.cut_off_replicas();
@@ -94,7 +94,7 @@ fn a_master_cut_off_from_its_replicas_neither_grants_nor_renews_locks() {
 /// The wait limits expire at different stages of waiting for the replica's confirmation.
 #[test]
 fn a_lock_that_no_replica_confirms_is_released() {
-    let watched = Watched::start(1, None, None);
+    let watched = SentinelGroup::start(1, None, None);
     watched.cut_off_replicas();
     for wait in ["300ms", "1s", "1700ms", "2300ms"] {
         run(&watched, &["-w", wait], "echo ran").finish().any_output().expect_status(69);
@@ -104,7 +104,7 @@ fn a_lock_that_no_replica_confirms_is_released() {
 
 #[test]
 fn with_all_replicas_down_the_master_is_enough() {
-    let watched = Watched::start(1, None, None);
+    let watched = SentinelGroup::start(1, None, None);
     let mut holder = run(&watched, &["--ttl", "10s"], SLEEPS).spawn();
     holder.job();
     watched.servers[1].pause();
@@ -117,7 +117,7 @@ fn with_all_replicas_down_the_master_is_enough() {
 
 #[test]
 fn the_error_for_an_unknown_master_lists_the_known_ones() {
-    let watched = Watched::start(0, None, None);
+    let watched = SentinelGroup::start(0, None, None);
     let args = ["--key", KEY, "--sentinel", "yourmaster", "true"];
     let outcome = Run::without_url(args).env("REDLOCK_RUN_URL", watched.urls()).finish();
     outcome
@@ -128,7 +128,7 @@ fn the_error_for_an_unknown_master_lists_the_known_ones() {
 
 #[test]
 fn the_sentinels_have_a_password_of_their_own() {
-    let watched = Watched::start(0, Some("S3cret"), Some("w4tcher"));
+    let watched = SentinelGroup::start(0, Some("S3cret"), Some("w4tcher"));
     let with_password = watched.urls().replace("redis://", "redis://:w4tcher@");
     let on = |urls: &str, password: &str| {
         let run = run(&watched, &["-n"], "echo ran").env("REDLOCK_RUN_URL", urls);
@@ -141,7 +141,7 @@ fn the_sentinels_have_a_password_of_their_own() {
 
 #[test]
 fn a_hanging_sentinel_does_not_delay_the_run() {
-    let watched = Watched::start(0, None, None);
+    let watched = SentinelGroup::start(0, None, None);
     watched.stop_sentinel(0);
     let outcome = run(&watched, &["-n"], "echo ran").finish();
     // Waiting for that Sentinel would take a second per request.

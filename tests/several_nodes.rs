@@ -5,9 +5,9 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS};
-use crate::support::lease::dead_before;
+use crate::support::lease::assert_dead_before;
 use crate::support::wait::SOON;
-use crate::support::{Mode, Outcome, Proxy, Run, Server, side_by_side, trials, wait_until};
+use crate::support::{Mode, Outcome, Proxy, Run, Server, in_parallel, trials, wait_until};
 
 fn servers(count: usize) -> Vec<Server> {
     (0..count).map(|_| Server::start_on_port(&[])).collect()
@@ -56,7 +56,7 @@ enum Fault {
 #[test]
 fn a_failing_minority_does_not_affect_the_run() {
     let faults = [Fault::Killed, Fault::Stopped, Fault::Trickling, Fault::WrongPassword];
-    side_by_side(8, |number| {
+    in_parallel(8, |number| {
         let (count, fault) = ([3, 5][number as usize % 2], faults[number as usize / 2]);
         let mut servers = servers(count);
         let healthy = count / 2 + 1;
@@ -67,7 +67,7 @@ fn a_failing_minority_does_not_affect_the_run() {
                 Fault::Killed => server.kill(),
                 Fault::Stopped => server.pause(),
                 Fault::Trickling => proxy.set(Mode::Trickle(Duration::from_millis(200))),
-                Fault::WrongPassword => server.redis.tell(&["CONFIG", "SET", "requirepass", "S3cret"]),
+                Fault::WrongPassword => server.redis.send(&["CONFIG", "SET", "requirepass", "S3cret"]),
             }
         }
         let all_urls = format!("{} {}", urls(&servers[..healthy]), faulty_urls.join(" "));
@@ -111,7 +111,7 @@ fn a_lock_that_is_gone_from_a_majority_is_lost() {
     run.job();
     wait_until("all nodes have the lock", SOON, || nodes_with_lock(&servers) == 3);
     for server in &servers[1..] {
-        server.redis.tell(&["SET", KEY, "another's", "PX", "60000"]);
+        server.redis.send(&["SET", KEY, "another's", "PX", "60000"]);
     }
     let outcome = run.finish();
     outcome.any_output().expect_status(79);
@@ -123,7 +123,7 @@ fn a_lock_that_is_gone_from_a_majority_is_lost() {
 /// The job ignores TERM. The nodes are paused, so requests hang instead of failing at once.
 #[test]
 fn without_a_majority_the_job_is_dead_before_its_lease_ends() {
-    side_by_side(trials(3), |trial| {
+    in_parallel(trials(3), |trial| {
         let servers = servers(3);
         let mut run = run_on(&urls(&servers), &["--ttl", "2s"], IGNORES_TERM).spawn();
         let job = run.job();
@@ -132,7 +132,7 @@ fn without_a_majority_the_job_is_dead_before_its_lease_ends() {
         let stopped_at = SystemTime::now();
         servers[1..].iter().for_each(Server::pause);
         // Even a renewal in flight was sent before the pause, so its lease ends within 2 s.
-        dead_before(stopped_at + Duration::from_secs(2), &[job]);
+        assert_dead_before(stopped_at + Duration::from_secs(2), &[job]);
         run.finish().any_output().expect_status(79);
     });
 }
@@ -205,8 +205,8 @@ fn a_no_wait_run_gives_up_early_if_nodes_hang_after_a_split_vote() {
     let servers = servers(3);
     // Two other clients hold one node each, so there is no majority. With `-n`, retries end after 2 s, long before the
     // command timeout.
-    servers[0].redis.tell(&["SET", KEY, "one", "PX", "60000"]);
-    servers[1].redis.tell(&["SET", KEY, "another", "PX", "60000"]);
+    servers[0].redis.send(&["SET", KEY, "one", "PX", "60000"]);
+    servers[1].redis.send(&["SET", KEY, "another", "PX", "60000"]);
     let began = Instant::now();
     let mut run = run_on(&urls(&servers), &["-n", "--command-timeout", "20s"], "echo ran").spawn();
     wait_until("the run has retried", SOON, || servers[2].redis.calls("eval") > 3);
@@ -251,7 +251,7 @@ fn fencing_tokens_grow_whichever_majority_answers() {
         paused.pause();
         // Simulate a token from a clock that is ahead, stored on one node only.
         if number == 4 {
-            servers[(number + 1) % 3].redis.tell(&["SET", "job:fence", "4503599627370496"]);
+            servers[(number + 1) % 3].redis.send(&["SET", "job:fence", "4503599627370496"]);
         }
         let outcome = run_on(&all_urls, &["-w", "20s"], "echo $REDLOCK_RUN_FENCING_TOKEN").finish();
         let token: u64 = outcome.stdout_text().trim().parse().expect("a number");
@@ -267,7 +267,7 @@ fn status_reports_the_state_of_the_majority() {
     let servers = servers(3);
     let all_urls = urls(&servers);
     let status = || Run::without_url(["status", KEY]).env("REDLOCK_RUN_URL", &all_urls);
-    servers[0].redis.tell(&["SET", KEY, "left over"]);
+    servers[0].redis.send(&["SET", KEY, "left over"]);
     status().finish().stdout_contains("free").expect_status(1);
     let mut run = run_on(&urls(&servers[1..]), &[], SLEEPS).spawn();
     run.job();
@@ -283,7 +283,7 @@ fn a_waiter_leaves_no_lock_on_a_node_that_was_stalled() {
     for url in [Server::url, Server::tcp_url] {
         let servers = servers(3);
         for server in &servers[..2] {
-            server.redis.tell(&["SET", KEY, "foreign"]);
+            server.redis.send(&["SET", KEY, "foreign"]);
         }
         let stalled = &servers[2];
         stalled.pause();

@@ -1,7 +1,7 @@
 //! Common mistakes on the command line: no unintended command runs, and a hint shows the correct form.
 
 use crate::support::jobs::{KEY, sh, write_executable};
-use crate::support::{Nest, Outcome, Run, Server};
+use crate::support::{JobDir, Outcome, Run, Server};
 
 fn run_without_redis(args: &[&str]) -> Outcome {
     Run::without_url(args).env("REDLOCK_RUN_URL", "/no/such/socket").finish()
@@ -122,14 +122,15 @@ fn a_line_that_cron_cut_at_a_percent_sign_gets_a_hint_to_escape_it() {
 #[test]
 fn a_command_on_a_noexec_mount_gets_a_hint_that_names_the_mount() {
     let server = Server::start();
-    let nest = Nest::new();
-    let dir = nest.dir().join("mounted");
+    let job_dir = JobDir::new();
+    let dir = job_dir.path().join("mounted");
     std::fs::create_dir(&dir).expect("a directory");
     let script = "mount -t tmpfs -o noexec none mounted || exit 99
         printf '#!/bin/sh\\necho ran\\n' >mounted/job && chmod +x mounted/job
         exec redlock-run --key job -- mounted/job";
     let args = ["--map-root-user", "--mount", "sh", "-c", script];
-    let outcome = Run::of("unshare", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).finish();
+    let outcome =
+        Run::of("unshare", args).env("REDLOCK_RUN_URL", server.url()).in_dir(job_dir.path()).finish();
     if matches!(outcome.code(), Some(1 | 99)) {
         println!("skipped, since unshare(1) cannot mount anything here");
         let _ = outcome.any_output();
@@ -140,8 +141,8 @@ fn a_command_on_a_noexec_mount_gets_a_hint_that_names_the_mount() {
         .stderr_contains(&format!("hint: {} is mounted with noexec", dir.display()))
         .expect_status(126);
     // A missing execute permission gets a different hint.
-    write_executable(&nest.dir().join("job"), "#!/bin/sh\n", 0o644);
-    let outcome = Run::on(&server, ["--key", KEY, "./job"]).in_dir(nest.dir()).finish();
+    write_executable(&job_dir.path().join("job"), "#!/bin/sh\n", 0o644);
+    let outcome = Run::on(&server, ["--key", KEY, "./job"]).in_dir(job_dir.path()).finish();
     outcome.stderr_contains("(chmod +x)").expect_status(126);
 }
 

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal::SIGKILL;
 
 use crate::support::jobs::{KEY, sh};
 use crate::support::wait::SOON;
-use crate::support::{Nest, Run, Running, Server, trials, wait_until};
+use crate::support::{JobDir, Run, Running, Server, trials, wait_until};
 
 /// Counts concurrent jobs: locks the first free file of `1` to `9`, and appends its number to `seen`. The kernel
 /// releases that lock even if the job is killed.
@@ -25,11 +25,11 @@ sleep 0.1"$(($$ % 10))"
 #[test]
 fn concurrent_runs_never_exceed_the_slots_even_if_holders_are_killed() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let runs = trials(60) as usize / 12;
     let work = |worker: usize| {
         for number in 0..runs {
-            let mut run = sh(&server, &["--slots", "3"], COUNTS_JOBS).in_dir(nest.dir()).spawn();
+            let mut run = sh(&server, &["--slots", "3"], COUNTS_JOBS).in_dir(dir.path()).spawn();
             if (number * 12 + worker) % 10 == 3 {
                 thread::sleep(Duration::from_millis(30));
                 run.signal(SIGKILL);
@@ -40,10 +40,10 @@ fn concurrent_runs_never_exceed_the_slots_even_if_holders_are_killed() {
         }
     };
     thread::scope(|scope| (0..12).for_each(|worker| drop(scope.spawn(move || work(worker)))));
-    let seen = nest.read("seen");
+    let seen = dir.read("seen");
     assert!(seen.lines().all(|place| ["1", "2", "3"].contains(&place)), "{seen}");
     assert!(seen.lines().any(|place| place == "3"), "three jobs never ran at once: {seen}");
-    let slots = nest.read("slots");
+    let slots = dir.read("slots");
     assert!(["1", "2", "3"].iter().all(|slot| slots.lines().any(|seen| seen == *slot)), "{slots}");
 }
 

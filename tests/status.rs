@@ -54,7 +54,7 @@ fn a_killed_run_and_a_lost_lock_are_shown_as_the_last_result() {
     let last = || status(&server, &[KEY]).stdout_text();
     wait_until("the guard has recorded the kill", SOON, || last().contains("redlock-run was killed, today "));
     let mut run = holding(&server, &["--ttl", "2s"]);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
     assert!(last().contains("lost its lock, today "), "{}", last());
 }
@@ -63,7 +63,7 @@ fn a_killed_run_and_a_lost_lock_are_shown_as_the_last_result() {
 fn several_keys_exit_0_only_when_all_are_held() {
     let server = Server::start();
     let _run = holding(&server, &[]);
-    server.redis.tell(&["SET", "theirs", "foreign", "PX", "60000"]);
+    server.redis.send(&["SET", "theirs", "foreign", "PX", "60000"]);
     status(&server, &[KEY, "theirs"]).stdout_contains("theirs\theld by another tool\t").expect_status(0);
     let outcome = status(&server, &[KEY, "nobodys"]);
     outcome.check(outcome.stdout_text().lines().count() == 2, "one line per key");
@@ -74,7 +74,7 @@ fn several_keys_exit_0_only_when_all_are_held() {
 #[test]
 fn a_key_of_another_type_exits_76() {
     let server = Server::start();
-    server.redis.tell(&["RPUSH", KEY, "a task"]);
+    server.redis.send(&["RPUSH", KEY, "a task"]);
     status(&server, &[KEY, "nobodys"]).stdout_contains("job\tholds a list\t").expect_status(76);
 }
 
@@ -83,8 +83,8 @@ fn all_locks_are_found_among_many_other_keys() {
     let server = Server::start();
     // In batches: on a busy machine one script for all of them outlasts the client's timeout.
     let keys = "for number = 1, 1000 do redis.call('SET', ARGV[1] .. number .. ARGV[2], number) end";
-    (0..100).for_each(|part| server.redis.tell(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
-    server.redis.tell(&["EVAL", keys, "0", "lock-", ":fence"]);
+    (0..100).for_each(|part| server.redis.send(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
+    server.redis.send(&["EVAL", keys, "0", "lock-", ":fence"]);
     let _run = holding(&server, &[]);
     let before = Instant::now();
     let outcome = status(&server, &[]);
@@ -101,7 +101,7 @@ fn a_thousand_locks_with_the_longest_names_are_listed() {
     let server = Server::start();
     let keys =
         "for number = 1001, 2000 do redis.call('SET', ('x'):rep(1020) .. number .. ':fence', number) end";
-    server.redis.tell(&["EVAL", keys, "0"]);
+    server.redis.send(&["EVAL", keys, "0"]);
     let outcome = status(&server, &[]);
     outcome.check(outcome.stdout_text().lines().count() == 1000, "one line per lock");
     outcome.any_output().expect_status(0);
@@ -112,7 +112,7 @@ fn a_free_lock_with_a_question_mark_in_its_name_exits_1() {
     let server = Server::start();
     status(&server, &["what?"]).stdout("what?\tfree\t-\n").expect_status(1);
     status(&server, &["--slots", "2", "what?"]).stdout_contains("what?:slot:2\tfree").expect_status(1);
-    server.redis.tell(&["SET", "what?", "foreign"]);
+    server.redis.send(&["SET", "what?", "foreign"]);
     status(&server, &["what?"]).stdout_contains("what?\theld by another tool").expect_status(0);
     status(&server, &["no-such-*"]).expect_status(0);
 }
@@ -288,7 +288,7 @@ fn text_of_another_tool_is_escaped() {
     let evil = "evil \u{9b}31m\u{202e} text";
     let run = r#"{"token":"x","holder":"EVIL","pid":7,"program":"EVIL","since":"","note":"EVIL"}"#;
     for value in [evil.to_owned(), run.replace("EVIL", evil)] {
-        server.redis.tell(&["SET", KEY, &value]);
+        server.redis.send(&["SET", KEY, &value]);
         for args in [&[KEY][..], &["--json", KEY]] {
             let outcome = status(&server, args);
             let raw = outcome.stdout_text();
@@ -307,8 +307,8 @@ fn out_of_range_timestamps_do_not_crash_status() {
     let record = format!(r#"{{"fencing":1,"ended":{max},"status":3,{holder},"succeeded":{max}}}"#);
     let tick_record =
         format!(r#"{{"tick":{max},"command":1,{holder},"period":{max},"pauses":[[{max},{max}]]}}"#);
-    server.redis.tell(&["SET", "job:last", &record]);
-    server.redis.tell(&["SET", "job:tick", &tick_record]);
+    server.redis.send(&["SET", "job:last", &record]);
+    server.redis.send(&["SET", "job:tick", &tick_record]);
     for args in [&[KEY][..], &["--json", KEY], &["--history"], &["--overdue"], &["--metrics"]] {
         let outcome = status(&server, args);
         outcome.check(outcome.code() < Some(2), "exit status 0 or 1");

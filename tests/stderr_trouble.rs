@@ -22,10 +22,10 @@ fn a_closed_stderr_affects_neither_the_lock_nor_the_job() {
     with_closed_stderr(&server, "-v", "exit 3").finish().expect_status(3);
     let mut run = with_closed_stderr(&server, "-v --ttl 1s", IGNORES_TERM);
     let job = run.job();
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
     assert!(job.is_dead());
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     with_closed_stderr(&server, "-n", "true").finish().expect_status(75);
 }
 
@@ -67,11 +67,11 @@ fn a_full_stderr_affects_neither_the_lock_nor_the_job() {
 #[test]
 fn a_full_stderr_does_not_block_a_waiter() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let (mut run, _reader) = with_full_stderr(&server, &["-v"], "echo ran");
     // Longer than the 400 ms after which a run reports that it is waiting.
     stays("the job has not started", Duration::from_millis(700), || run.stdout_so_far().is_empty());
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.wait_for_stdout("ran\n");
     run.finish().stdout("ran\n").expect_status(0);
 }

@@ -126,7 +126,7 @@ fn on_several_nodes_a_majority_is_enough() {
 fn a_refused_request_is_not_reported_as_sent() {
     let server = Server::start();
     let _run = holding(&server, &[]);
-    server.redis.tell(&["ACL", "SETUSER", "viewer", "on", ">secret", "~*", "+@all", "-set"]);
+    server.redis.send(&["ACL", "SETUSER", "viewer", "on", ">secret", "~*", "+@all", "-set"]);
     let outcome =
         Run::on(&server, ["stop", "--user", "viewer", KEY]).env("REDLOCK_RUN_PASSWORD", "secret").finish();
     outcome.check(!outcome.stderr_text().contains("asked"), "no claim that the job was asked");
@@ -141,10 +141,10 @@ fn stop_fails_with_the_reason_if_no_job_holds_the_lock() {
     Run::on(&server, ["acquire", "--ttl", "1h", KEY]).finish().any_output().expect_status(0);
     stop(&server, &[KEY]).stderr_contains("there is no job to end").expect_status(1);
     assert!(server.redis.exists(KEY));
-    server.redis.tell(&["SET", KEY, "another tool's", "PX", "60000"]);
+    server.redis.send(&["SET", KEY, "another tool's", "PX", "60000"]);
     stop(&server, &[KEY]).stderr_contains("another tool").expect_status(76);
-    server.redis.tell(&["DEL", KEY]);
-    server.redis.tell(&["RPUSH", KEY, "a task"]);
+    server.redis.send(&["DEL", KEY]);
+    server.redis.send(&["RPUSH", KEY, "a task"]);
     stop(&server, &[KEY]).stderr_contains("holds a list").expect_status(76);
 }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::jobs::{KEY, sh, write_executable};
 use crate::support::wait::SOON;
-use crate::support::{Nest, Outcome, Run, Server, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, wait_until};
 
 /// What each release stores: lines of case, key and value.
 const RELEASES: [&str; 2] =
@@ -24,7 +24,7 @@ fn stored(name: &str) -> Vec<(&'static str, &'static str)> {
 
 fn server_with_lock(value: &str) -> Server {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, value, "PX", "600000"]);
+    server.redis.send(&["SET", KEY, value, "PX", "600000"]);
     server
 }
 
@@ -67,11 +67,11 @@ fn a_slot_held_by_an_older_version_counts_as_held() {
     for (key, value) in stored("slot") {
         let server = server_with_lock(stored("held")[0].1);
         sh(&server, &["-n", "--slots", "2"], "true").finish().expect_status(0);
-        server.redis.tell(&["SET", key, value, "PX", "600000"]);
+        server.redis.send(&["SET", key, value, "PX", "600000"]);
         sh(&server, &["-n", "--slots", "2", "-q"], "true").finish().expect_status(75);
         run_verb(&server, &["status", "--slots", "2", KEY]).any_output().expect_status(0);
-        server.redis.tell(&["DEL", KEY]);
-        server.redis.tell(&["DEL", "job:last"]);
+        server.redis.send(&["DEL", KEY]);
+        server.redis.send(&["DEL", "job:last"]);
         run_verb(&server, &["status", KEY]).stdout_contains("job:slot:2\theld ").expect_status(1);
     }
 }
@@ -88,7 +88,7 @@ fn a_wake_up_from_an_older_version_wakes_a_waiter() {
                 server.redis.calls("blpop") > 1 && server.waiters() > 0
             });
             let released = Instant::now();
-            server.redis.tell(&["EVAL", release, "2", KEY, key, value]);
+            server.redis.send(&["EVAL", release, "2", KEY, key, value]);
             waiter.finish().expect_status(0);
             released.elapsed() < Duration::from_millis(500)
         };
@@ -103,7 +103,7 @@ fn fencing_tokens_continue_from_those_of_an_older_version() {
         let server = Server::start();
         // Ahead of the server's clock, so that the next token must come from the stored value.
         let last = value.parse::<u64>().expect("a number") * 2;
-        server.redis.tell(&["SET", key, &last.to_string()]);
+        server.redis.send(&["SET", key, &last.to_string()]);
         let next = format!("{}\n", last + 1);
         sh(&server, &[], "echo $REDLOCK_RUN_FENCING_TOKEN").finish().stdout(next).expect_status(0);
     }
@@ -121,7 +121,7 @@ fn a_run_record_of_an_older_version_is_shown_and_then_replaced() {
     for (case, text) in endings {
         for (key, value) in stored(case) {
             let server = Server::start();
-            server.redis.tell(&["SET", key, value]);
+            server.redis.send(&["SET", key, value]);
             run_verb(&server, &["status", KEY])
                 .stdout_contains(&format!("job\tfree\t{text}"))
                 .expect_status(1);
@@ -145,12 +145,12 @@ fn a_tick_completed_by_an_older_version_is_not_run_again() {
         let (before, rest) = value.split_once(',').expect("more members");
         assert!(before.starts_with("{\"tick\":"));
         let now: Vec<u64> = server.redis.query(&["TIME"]);
-        server.redis.tell(&["SET", key, &format!("{{\"tick\":{}000,{rest}", now[0])]);
-        let nest = Nest::new();
-        write_executable(&nest.dir().join("report"), "#!/bin/sh\necho ran\n", 0o755);
+        server.redis.send(&["SET", key, &format!("{{\"tick\":{}000,{rest}", now[0])]);
+        let dir = JobDir::new();
+        write_executable(&dir.path().join("report"), "#!/bin/sh\necho ran\n", 0o755);
         let run = |args: &[&str]| {
             let line = ["--once-per", "1d", "--key", KEY, "--"].iter().chain(args);
-            Run::on(&server, line).in_dir(nest.dir()).finish()
+            Run::on(&server, line).in_dir(dir.path()).finish()
         };
         run(&["./report", "--full"]).expect_status(0);
         run(&["./report"]).any_output().expect_status(78);

@@ -8,7 +8,7 @@ use crate::support::hang::Hung;
 use crate::support::jobs::KEY;
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Process, Run, Server, wait_until};
+use crate::support::{JobDir, Process, Run, Server, wait_until};
 
 /// The terminal hangs up.
 mod hang_up;
@@ -50,16 +50,16 @@ while True:
 /// A terminal with bash, started in the test's own directory, and a Redis.
 struct Terminal {
     bash: Bash,
-    nest: Nest,
+    dir: JobDir,
     server: Server,
 }
 
 impl Terminal {
     fn new() -> Self {
         let server = Server::start();
-        let nest = Nest::new();
-        let bash = Bash::start_in(&server, nest.dir());
-        Self { bash, nest, server }
+        let dir = JobDir::new();
+        let bash = Bash::start_in(&server, dir.path());
+        Self { bash, dir, server }
     }
 
     /// Types a `redlock-run` command and waits until its job, the program `name`, runs. Returns the wrapper and the
@@ -67,22 +67,22 @@ impl Terminal {
     #[track_caller]
     fn start_job(&mut self, line: &str, name: &str) -> (Process, Process) {
         self.bash.type_line(line);
-        let job = self.nest.one(name);
-        (self.nest.one("redlock-run"), job)
+        let job = self.dir.one(name);
+        (self.dir.one("redlock-run"), job)
     }
 
     /// Runs [`SIGNAL_LOGGER`] under the lock and waits until it is ready. Returns the wrapper.
     #[track_caller]
     fn start_logger(&mut self, python: &str) -> Process {
-        self.nest.script("counts.py", SIGNAL_LOGGER);
+        self.dir.script("counts.py", SIGNAL_LOGGER);
         self.bash.type_line(&format!("redlock-run --key job {python} counts.py"));
         self.until_seen("ready");
-        self.nest.one("redlock-run")
+        self.dir.one("redlock-run")
     }
 
     #[track_caller]
     fn until_seen(&self, line: &str) {
-        until_seen(&self.nest, line);
+        until_seen(&self.dir, line);
     }
 
     /// Waits for the prompt and asserts that the shell owns the terminal. Returns the output before the prompt.
@@ -101,27 +101,27 @@ impl Terminal {
 }
 
 #[track_caller]
-fn until_seen(nest: &Nest, line: &str) {
+fn until_seen(dir: &JobDir, line: &str) {
     wait_until(&format!("the job has seen {line}"), SOON, || {
-        nest.has("seen") && nest.read("seen").lines().any(|seen| seen == line)
+        dir.has("seen") && dir.read("seen").lines().any(|seen| seen == line)
     });
 }
 
 /// Ends the signal logger with USR2. Returns the signals that it got before.
 #[track_caller]
-fn finish_logger(nest: &Nest, wrapper: &Process) -> String {
+fn finish_logger(dir: &JobDir, wrapper: &Process) -> String {
     wrapper.signal(SIGUSR2);
-    until_seen(nest, "SIGUSR2");
-    nest.read("seen").replace("ready\n", "").replace("\nSIGUSR2", "").replace('\n', " ")
+    until_seen(dir, "SIGUSR2");
+    dir.read("seen").replace("ready\n", "").replace("\nSIGUSR2", "").replace('\n', " ")
 }
 
 /// Triggers `event` while the wrapper hangs, and waits until the job logs `line`. If the wrapper wrongly forwards the
 /// signal too, that copy arrives later, so the kernel cannot merge the two.
 #[track_caller]
-fn while_wrapper_hangs(nest: &Nest, wrapper: &Process, line: &str, event: impl FnOnce()) {
+fn while_wrapper_hangs(dir: &JobDir, wrapper: &Process, line: &str, event: impl FnOnce()) {
     let hung = Hung::new(wrapper);
     event();
-    until_seen(nest, line);
+    until_seen(dir, line);
     drop(hung);
 }
 
@@ -137,11 +137,11 @@ fn until_running(processes: &[&Process]) {
 }
 
 /// Runs [`SIGNAL_LOGGER`] in a terminal with `redlock-run` as the session leader.
-fn start_logger_without_shell(server: &Server, nest: &Nest, python: &str) -> Pty {
-    nest.script("counts.py", SIGNAL_LOGGER);
-    let run = Run::on(server, ["--key", KEY, python, "counts.py"]).in_dir(nest.dir());
+fn start_logger_without_shell(server: &Server, dir: &JobDir, python: &str) -> Pty {
+    dir.script("counts.py", SIGNAL_LOGGER);
+    let run = Run::on(server, ["--key", KEY, python, "counts.py"]).in_dir(dir.path());
     let pty = Pty::spawn(run.into_command());
-    until_seen(nest, "ready");
+    until_seen(dir, "ready");
     pty
 }
 

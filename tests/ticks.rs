@@ -14,7 +14,7 @@ use crate::support::jobs::{Gate, KEY, SLEEPS, sh, write_executable};
 use crate::support::pty::Pty;
 use crate::support::rng::Rng;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Outcome, Run, Running, Server, wait_until};
+use crate::support::{JobDir, Outcome, Run, Running, Server, wait_until};
 
 /// Hosts that have the same line in their crontabs.
 struct Fleet {
@@ -40,8 +40,8 @@ impl Fleet {
     /// its runs so late that it could count for the next tick. Every tenth job is killed midway, with its wrapper and
     /// guard.
     fn run(&self, urls: &str, options: &[&str]) -> Vec<Option<usize>> {
-        let nest = Nest::new();
-        nest.script("job", JOB);
+        let dir = JobDir::new();
+        dir.script("job", JOB);
         let job = ["--ttl", "1s", "--key", KEY, "--", "sh", "job"];
         let args = options.iter().chain(&job);
         let mut random = Rng::new(7, 0);
@@ -62,14 +62,14 @@ impl Fleet {
             for (at, tick) in starts {
                 thread::sleep(at.saturating_sub(began.elapsed()));
                 let seconds = random.length(Duration::from_millis(10)..Duration::from_secs(1)).as_secs_f64();
-                let run = Run::without_url(args.clone()).env("REDLOCK_RUN_URL", urls).in_dir(nest.dir());
+                let run = Run::without_url(args.clone()).env("REDLOCK_RUN_URL", urls).in_dir(dir.path());
                 let run = run.env("TICK", tick.to_string()).env("TAKES", seconds.to_string()).spawn();
                 late[tick] |= began.elapsed().saturating_sub(at) > max_delay;
                 sender.send(run).expect("a running receiver thread");
             }
             drop(sender);
         });
-        let done = fs::read_to_string(nest.dir().join("completed")).unwrap_or_default();
+        let done = fs::read_to_string(dir.path().join("completed")).unwrap_or_default();
         let count = |tick: usize| done.lines().filter(|line| **line == *tick.to_string()).count();
         let completed: Vec<_> = (0..self.ticks).map(|tick| (!late[tick]).then(|| count(tick))).collect();
         println!("completed runs per tick: {completed:?}");
@@ -232,15 +232,15 @@ fn the_next_host_takes_over_after_a_lost_lock_or_a_failed_start() {
     let server = Server::start();
     let mut first = hourly_job(&server, &["--ttl", "2s"], SLEEPS).spawn();
     first.job();
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     hourly_job(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
     first.finish().any_output().expect_status(79);
 
     let server = Server::start();
-    let nest = Nest::new();
-    write_executable(&nest.dir().join("job"), "#!/no/such/interpreter\n", 0o755);
+    let dir = JobDir::new();
+    write_executable(&dir.path().join("job"), "#!/no/such/interpreter\n", 0o755);
     let broken = ["--once-per", "1h", "--key", KEY, "./job"];
-    Run::on(&server, broken).in_dir(nest.dir()).finish().any_output().expect_status(127);
+    Run::on(&server, broken).in_dir(dir.path()).finish().any_output().expect_status(127);
     hourly_job(&server, &[], "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
@@ -265,10 +265,10 @@ fn a_job_that_is_longer_than_the_period_is_followed_by_the_next_ticks_run() {
 #[test]
 fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let run = |number: usize| {
         let script = if number.is_multiple_of(2) { "echo backup >>ran" } else { "echo vacuum >>ran" };
-        sh(&server, &["--once-per", "1h"], script).in_dir(nest.dir()).spawn()
+        sh(&server, &["--once-per", "1h"], script).in_dir(dir.path()).spawn()
     };
     let mut hosts: Vec<Running> = (0..20).map(run).collect();
     let refused = hosts.iter_mut().map(Running::finish).filter(|outcome| outcome.code() == Some(78));
@@ -280,13 +280,13 @@ fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
             .stderr_contains("hint: give each crontab line a key of its own")
             .expect_status(78);
     }
-    assert_eq!(nest.read("ran").lines().count(), 1);
+    assert_eq!(dir.read("ran").lines().count(), 1);
 }
 
 fn attribute_tick_to_another_host(server: &Server) {
     let host = nix::unistd::gethostname().expect("a name").to_string_lossy().into_owned();
     let tick_record = server.redis.get("job:tick").expect("a tick record");
-    server.redis.tell(&["SET", "job:tick", &tick_record.replace(&format!("@{host}"), "@elsewhere")]);
+    server.redis.send(&["SET", "job:tick", &tick_record.replace(&format!("@{host}"), "@elsewhere")]);
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn jobs_behind_a_launcher_are_told_apart_by_their_own_names() {
     // Older versions store and compare only the launcher.
     let tick_record = server.redis.get("job:tick").expect("a tick record");
     assert!(tick_record.contains(r#""program":"timeout","launches":"true","#), "{tick_record}");
-    server.redis.tell(&["SET", "job:tick", &tick_record.replace(r#""launches":"true","#, "")]);
+    server.redis.send(&["SET", "job:tick", &tick_record.replace(r#""launches":"true","#, "")]);
     run("true there").expect_status(0);
 }
 

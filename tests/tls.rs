@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use crate::support::certificates::Certificates;
-use crate::support::jobs::{KEY, sh, whole_life};
+use crate::support::jobs::{KEY, assert_life_cycle, sh};
 use crate::support::wait::SOON;
 use crate::support::{Run, Server, wait_until};
 
@@ -14,7 +14,7 @@ fn locking_works_over_tls() {
     let authority = files.file("ca.crt");
     for (name, args) in [("ecdsa", &[][..]), ("rsa", &[]), ("rsa", &["--tls-protocols", "TLSv1.2"])] {
         let (server, url) = files.server(name, args);
-        whole_life(&server, |options, script| {
+        assert_life_cycle(&server, |options, script| {
             sh(&server, &[&["--url", &url, "--cacert", &authority], options].concat(), script)
         });
     }
@@ -41,7 +41,7 @@ fn a_request_may_exceed_the_tls_buffer() {
     let key = "k".repeat(1000);
     let slot = |number| if number == 1 { key.clone() } else { format!("{key}:slot:{number}") };
     for number in 1..=100 {
-        server.redis.tell(&["SET", &slot(number), "{\"token\":\"another's\"}", "PX", "600000"]);
+        server.redis.send(&["SET", &slot(number), "{\"token\":\"another's\"}", "PX", "600000"]);
     }
     let options = [
         "--url",
@@ -58,8 +58,8 @@ fn a_request_may_exceed_the_tls_buffer() {
     ];
     let mut waiter = Run::without_url(options).spawn();
     wait_until("the waiter is blocked", SOON, || server.waiters() == 1);
-    server.redis.tell(&["DEL", &slot(50)]);
-    server.redis.tell(&["RPUSH", &format!("{}:wake", slot(50)), "1"]);
+    server.redis.send(&["DEL", &slot(50)]);
+    server.redis.send(&["RPUSH", &format!("{}:wake", slot(50)), "1"]);
     waiter.finish().stdout("mine\n").expect_status(0);
 }
 

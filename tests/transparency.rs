@@ -17,12 +17,12 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::libc;
 use nix::sys::signal::Signal::{SIGHUP, SIGKILL, SIGTERM};
 
+use crate::support::job_dir::sleeps;
 use crate::support::jobs::{Gate, KEY, sh, write_executable};
-use crate::support::nest::sleeps;
 use crate::support::proc;
 use crate::support::run::{PROGRAM, path_with_the_program};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Nest, Process, Run, Server, tools, wait_until};
+use crate::support::{JobDir, Process, Run, Server, tools, wait_until};
 
 /// The fields of `/proc/PID/status` that redlock-run must not change.
 const STATUS: [&str; 21] = [
@@ -100,15 +100,15 @@ fn path_text(path: &Path) -> String {
 }
 
 /// Takes a snapshot of `sleep 600`, which the script `parent` starts as `"$@"`.
-fn snapshot_of_sleep(server: &Server, nest: &Nest, parent: &str, under_the_lock: bool) -> Snapshot {
+fn snapshot_of_sleep(server: &Server, dir: &JobDir, parent: &str, under_the_lock: bool) -> Snapshot {
     let script = format!("exec <in >>out 2>>err\n{parent}");
     let mut args = vec!["-c", &script, "sh"];
     if under_the_lock {
         args.extend([PROGRAM, "--key", KEY, "--"]);
     }
     args.extend(["sleep", "600"]);
-    let mut run = Run::of("sh", args).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir()).spawn();
-    let sleeper = nest.one("sleep");
+    let mut run = Run::of("sh", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let sleeper = dir.one("sleep");
     sleeps(&sleeper);
     let actual = snapshot(&sleeper);
     sleeper.signal(SIGKILL);
@@ -122,16 +122,16 @@ fn snapshot_of_sleep(server: &Server, nest: &Nest, parent: &str, under_the_lock:
 fn assert_transparent(parents: &[&str]) {
     let server = Server::start();
     for parent in parents {
-        let nest = Nest::new();
-        nest.script("in", "input\n");
-        let direct = snapshot_of_sleep(&server, &nest, parent, false);
-        let wrapped = snapshot_of_sleep(&server, &nest, parent, true);
+        let dir = JobDir::new();
+        dir.script("in", "input\n");
+        let direct = snapshot_of_sleep(&server, &dir, parent, false);
+        let wrapped = snapshot_of_sleep(&server, &dir, parent, true);
         let names = direct.keys().chain(wrapped.keys());
         let differences: BTreeMap<&String, [Option<&String>; 2]> = names
             .filter(|name| direct.get(*name) != wrapped.get(*name))
             .map(|name| (name, [direct.get(name), wrapped.get(name)]))
             .collect();
-        let errors = nest.read("err");
+        let errors = dir.read("err");
         assert!(
             differences.is_empty(),
             "under {parent:?}: [direct, under the lock] {differences:#?}\n{errors}"
@@ -258,7 +258,7 @@ fn flags(of: impl AsFd) -> OFlag {
 fn the_blocking_mode_of_standard_descriptors_is_unchanged() {
     for blocking in [false, true] {
         let server = Server::start();
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let [(stdin, _to_stdin), (_from_stdout, stdout), (_from_stderr, stderr)] = [pipe(), pipe(), pipe()];
         for end in [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()] {
             let mode = if blocking { flags(end) - OFlag::O_NONBLOCK } else { flags(end) | OFlag::O_NONBLOCK };
@@ -268,13 +268,13 @@ fn the_blocking_mode_of_standard_descriptors_is_unchanged() {
         let before = current_flags();
         assert!(before.iter().all(|flags| flags.contains(OFlag::O_NONBLOCK) != blocking));
         // -v makes redlock-run write to stderr.
-        let run = Run::on(&server, ["--key", KEY, "-v", "sleep", "600"]).in_dir(nest.dir());
+        let run = Run::on(&server, ["--key", KEY, "-v", "sleep", "600"]).in_dir(dir.path());
         let mut command = run.into_command();
         command.stdin(stdin.try_clone().expect("a second handle"));
         command.stdout(stdout.try_clone().expect("a second handle"));
         command.stderr(stderr.try_clone().expect("a second handle"));
         let mut child = command.spawn().expect("the program to start");
-        let job = nest.one("sleep");
+        let job = dir.one("sleep");
         assert_eq!(current_flags(), before, "while the job runs");
         job.signal(SIGTERM);
         child.wait().expect("the run's exit status");
@@ -283,7 +283,7 @@ fn the_blocking_mode_of_standard_descriptors_is_unchanged() {
 }
 
 /// Runs the program with exactly these arguments and this environment, which no shell would pass on.
-fn execute(nest: &Nest, arguments: &[&[u8]], environment: &[&[u8]]) -> Child {
+fn execute(dir: &JobDir, arguments: &[&[u8]], environment: &[&[u8]]) -> Child {
     let strings = |all: &[&[u8]]| -> Vec<CString> {
         all.iter().map(|bytes| CString::new(*bytes).expect("no zero byte")).collect()
     };
@@ -302,7 +302,7 @@ fn execute(nest: &Nest, arguments: &[&[u8]], environment: &[&[u8]]) -> Child {
     };
     let mut command = Command::new("/nowhere");
     // tail(1) complains about each of its odd arguments.
-    command.current_dir(nest.dir()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.current_dir(dir.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     // SAFETY: between fork and exec only execve(2) is called, on memory allocated before the fork.
     unsafe { command.pre_exec(run) };
     command.spawn().expect("the program to start")
@@ -319,7 +319,7 @@ fn environment_of(process: &Process) -> Vec<Vec<u8>> {
 #[test]
 fn the_environment_is_unchanged_except_for_the_documented_variables() {
     let server = Server::start_with_password("ours");
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let long = [b"LONG=".as_slice(), &vec![b'x'; 100_000]].concat();
     let (path, url) =
         (format!("PATH={}", path_with_the_program()), format!("REDLOCK_RUN_URL={}", server.url()));
@@ -343,8 +343,8 @@ fn the_environment_is_unchanged_except_for_the_documented_variables() {
         b"_=last",
     ];
     let mut child =
-        execute(&nest, &[PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"sleep", b"600"], &caller_env);
-    let job = nest.one("sleep");
+        execute(&dir, &[PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"sleep", b"600"], &caller_env);
+    let job = dir.one("sleep");
     let actual = environment_of(&job);
     let (kept, added) = actual.split_at(caller_env.len().min(actual.len()));
     assert_eq!(kept.iter().map(|entry| lossy(entry)).collect::<Vec<_>>(), {
@@ -365,13 +365,13 @@ fn the_environment_is_unchanged_except_for_the_documented_variables() {
 #[test]
 fn inherited_redlock_run_variables_are_replaced_not_duplicated() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let url = format!("REDLOCK_RUN_URL={}", server.url());
     let given: [&[u8]; 4] =
         [url.as_bytes(), b"REDLOCK_RUN_KEY=older", b"REDLOCK_RUN_FENCING_TOKEN=1", b"REDLOCK_RUN_LEASE_MS=1"];
     let arguments: [&[u8]; 6] = [PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"/bin/sleep", b"600"];
-    let mut child = execute(&nest, &arguments, &given);
-    let job = nest.one("sleep");
+    let mut child = execute(&dir, &arguments, &given);
+    let job = dir.one("sleep");
     let actual = environment_of(&job);
     for name in ["REDLOCK_RUN_KEY=", "REDLOCK_RUN_FENCING_TOKEN=", "REDLOCK_RUN_LEASE_MS="] {
         let found: Vec<&Vec<u8>> = actual.iter().filter(|entry| entry.starts_with(name.as_bytes())).collect();
@@ -385,7 +385,7 @@ fn inherited_redlock_run_variables_are_replaced_not_duplicated() {
 #[test]
 fn an_empty_environment_is_enough() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let url = server.url();
     let arguments: [&[u8]; 8] = [
         PROGRAM.as_bytes(),
@@ -398,8 +398,8 @@ fn an_empty_environment_is_enough() {
         b"sleep",
         b"600",
     ];
-    let mut child = execute(&nest, &arguments, &[]);
-    let job = nest.one("sleep");
+    let mut child = execute(&dir, &arguments, &[]);
+    let job = dir.one("sleep");
     let actual = environment_of(&job);
     assert!(actual.iter().all(|entry| entry.starts_with(b"REDLOCK_RUN_")), "{actual:?}");
     job.signal(SIGKILL);
@@ -409,7 +409,7 @@ fn an_empty_environment_is_enough() {
 #[test]
 fn empty_binary_long_and_many_arguments_are_passed_unchanged() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let url = format!("REDLOCK_RUN_URL={}", server.url());
     let long = vec![b'x'; 100_000];
     let job: Vec<&[u8]> = vec![
@@ -431,8 +431,8 @@ fn empty_binary_long_and_many_arguments_are_passed_unchanged() {
         job.iter().copied().chain(std::iter::repeat_n(b"many".as_slice(), 20_000)).collect();
     for job in [job, many] {
         let wrapper_args: [&[u8]; 4] = [PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--"];
-        let mut child = execute(&nest, &[&wrapper_args, job.as_slice()].concat(), &[url.as_bytes()]);
-        let process = nest.one("tail");
+        let mut child = execute(&dir, &[&wrapper_args, job.as_slice()].concat(), &[url.as_bytes()]);
+        let process = dir.one("tail");
         let actual = fs::read(format!("/proc/{}/cmdline", process.pid)).expect("a running process");
         let expected: Vec<u8> =
             job.iter().flat_map(|argument| [argument, b"\0".as_slice()].concat()).collect();
@@ -447,11 +447,11 @@ fn empty_binary_long_and_many_arguments_are_passed_unchanged() {
 #[test]
 fn a_script_without_a_shebang_gets_all_20000_arguments() {
     let server = Server::start();
-    let nest = Nest::new();
-    write_executable(&nest.dir().join("plain"), "echo $# \"$1\" \"$0\"\n", 0o755);
+    let dir = JobDir::new();
+    write_executable(&dir.path().join("plain"), "echo $# \"$1\" \"$0\"\n", 0o755);
     let arguments = std::iter::repeat_n("argument", 20_000);
     let args = ["--key", KEY, "./plain"].into_iter().chain(arguments);
-    let run = Run::on(&server, args).in_dir(nest.dir());
+    let run = Run::on(&server, args).in_dir(dir.path());
     run.finish().stdout("20000 argument ./plain\n").expect_status(0);
 }
 
@@ -466,9 +466,9 @@ fn unread_standard_input_remains_for_the_next_command() {
 #[test]
 fn without_a_terminal_the_job_has_its_own_group_in_the_callers_session() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let gate = Gate::new(&server);
-    let mut run = sh(&server, &[], &format!("echo $$; {}", gate.wait())).in_dir(nest.dir()).spawn();
+    let mut run = sh(&server, &[], &format!("echo $$; {}", gate.wait())).in_dir(dir.path()).spawn();
     let job = run.job().stat().expect("a running process");
     let wrapper = run.wrapper().stat().expect("a running process");
     assert_eq!(job.session, wrapper.session);

@@ -57,7 +57,7 @@ fn a_socket_path_may_be_relative_and_contain_spaces_and_at_signs() {
 #[test]
 fn a_password_in_redlock_run_url_may_contain_spaces() {
     let server = Server::start_on_port(&[]);
-    server.redis.tell(&["ACL", "SETUSER", "default", "resetpass", ">my  own secret"]);
+    server.redis.send(&["ACL", "SETUSER", "default", "resetpass", ">my  own secret"]);
     let socket = server.socket();
     for url in [
         format!("redis://:my  own secret@127.0.0.1:{}/0", server.port()),

@@ -1,25 +1,25 @@
 //! A lock's life cycle on other versions and implementations of Redis. `make test-servers` runs many more tests on
 //! them.
 
-use crate::support::jobs::{sh, whole_life};
-use crate::support::{Server, borrowed};
+use crate::support::jobs::{assert_life_cycle, sh};
+use crate::support::{Server, downloads};
 
 #[test]
 fn locking_works_on_each_server() {
-    for name in borrowed::SERVERS {
-        let Some(program) = borrowed::server("locking_works_on_each_server", name) else { continue };
+    for name in downloads::SERVERS {
+        let Some(program) = downloads::server("locking_works_on_each_server", name) else { continue };
         let server = Server::start_program(&program, &[]);
-        whole_life(&server, |options, script| sh(&server, options, script));
+        assert_life_cycle(&server, |options, script| sh(&server, options, script));
     }
 }
 
 /// With `lua-replicate-commands no`, the default before Redis 5.0, a script may not write after it calls TIME.
 #[test]
 fn locking_works_on_redis_6_2_with_script_replication() {
-    let Some(program) = borrowed::server("locking_works_on_redis_6_2_with_script_replication", "redis-6.2")
+    let Some(program) = downloads::server("locking_works_on_redis_6_2_with_script_replication", "redis-6.2")
     else {
         return;
     };
     let server = Server::start_program(&program, &["--lua-replicate-commands", "no"]);
-    whole_life(&server, |options, script| sh(&server, options, script));
+    assert_life_cycle(&server, |options, script| sh(&server, options, script));
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::support::jobs::{Gate, KEY, holding, sh, waits_within};
+use crate::support::jobs::{Gate, KEY, holding, max_waits_in, sh};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Running, Server, stalls, wait_until};
 
@@ -96,10 +96,10 @@ fn a_waiter_takes_a_dead_holders_lock_when_its_lease_is_over() {
 #[test]
 fn a_foreign_lock_is_polled_and_taken_within_a_second_and_a_quarter() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign"]);
+    server.redis.send(&["SET", KEY, "foreign"]);
     let mut waiter = sh(&server, &["-v", "-w", "60s"], "echo mine").spawn();
     waiter.wait_for_stderr("held by");
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     let freed = Instant::now();
     waiter.wait_for_stdout("mine\n");
     // 1.25 s is the promise; the rest is for starting a process on a busy machine.
@@ -119,7 +119,7 @@ fn waiting_costs_about_one_request_pair_a_second() {
     stays("waiting", Duration::from_secs(3), || true);
     let attempts = server.redis.calls("eval") - before;
     let waits = server.redis.calls("blpop");
-    let max_waits = waits_within(began.elapsed());
+    let max_waits = max_waits_in(began.elapsed());
     assert!(attempts <= max_waits + 2, "{attempts} attempts in the time of {max_waits} waits");
     assert!(waits <= max_waits + 1, "{waits} BLPOPs in the time of {max_waits} waits");
 }
@@ -128,7 +128,7 @@ fn waiting_costs_about_one_request_pair_a_second() {
 #[test]
 fn a_lease_counts_from_the_attempt_that_won_it() {
     let server = Server::start();
-    server.redis.tell(&["SET", KEY, "foreign", "PX", "3000"]);
+    server.redis.send(&["SET", KEY, "foreign", "PX", "3000"]);
     // The job takes three times as long as the lease, so renewals must work too.
     sh(&server, &["-w", "20s", "--ttl", "2s", "-q"], "sleep 6").finish().expect_status(0);
 }
@@ -152,13 +152,13 @@ fn an_interrupted_waiter_passes_its_wake_up_on() {
 #[test]
 fn a_waiter_survives_a_redis_restart() {
     let mut server = Server::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
-    server.redis.tell(&["SET", KEY, "foreign", "PX", "60000"]);
+    server.redis.send(&["SET", KEY, "foreign", "PX", "60000"]);
     let mut waiter = sh(&server, &["-v"], "echo mine").spawn();
     waiter.wait_for_stderr("held by");
     server.kill();
     waiter.wait_for_stderr("cannot reach Redis");
     server.start_again();
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     waiter.wait_for_stdout("mine\n");
     waiter.finish().any_output().expect_status(0);
 }
@@ -166,7 +166,7 @@ fn a_waiter_survives_a_redis_restart() {
 #[test]
 fn a_waiter_survives_the_servers_idle_timeout() {
     let server = Server::start();
-    server.redis.tell(&["CONFIG", "SET", "timeout", "1"]);
+    server.redis.send(&["CONFIG", "SET", "timeout", "1"]);
     let gate = Gate::new(&server);
     let script = format!("echo $$; {}", gate.wait());
     let mut holder = sh(&server, &["--ttl", "30m"], &script).spawn();

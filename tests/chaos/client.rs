@@ -17,7 +17,7 @@ use nix::unistd::Pid;
 use crate::job::JOB;
 use crate::moment::Moment;
 use crate::support::jobs::KEY;
-use crate::support::program::{is_to_end, own_file};
+use crate::support::program::{current_exe, shutdown_requested};
 use crate::support::rng::Rng;
 
 /// The range of lease times that clients request, in milliseconds.
@@ -58,7 +58,7 @@ pub(crate) struct Run {
 /// Starts runs until the round's end.
 pub(crate) fn run_until_end(context: &Context, mut rng: Rng) -> Vec<Run> {
     let mut runs = Vec::new();
-    while !context.end.left().is_zero() && !is_to_end() {
+    while !context.end.left().is_zero() && !shutdown_requested() {
         let run = run(context, &mut rng);
         if run.status.is_none_or(|status| !status.success()) {
             // Back off for a random time, as a real client would after a failure.
@@ -88,7 +88,7 @@ fn run(context: &Context, rng: &mut Rng) -> Run {
 
     let mut command = Command::new(&context.program);
     command.args(&options).args(["-v", "--key", KEY, "--note", &number.to_string(), "--"]);
-    command.args([&own_file(), JOB, &number.to_string(), &length.to_string()]);
+    command.args([&current_exe(), JOB, &number.to_string(), &length.to_string()]);
     command.env_clear().env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null());
     command.stdout(context.log.try_clone().expect("a second handle"));
     command.stderr(File::create(stderr_path(&context.dir, number)).expect("a file"));

@@ -7,7 +7,7 @@ use crate::client::LONGEST_TTL;
 use crate::moment::Moment;
 use crate::node::Node;
 use crate::support::Mode;
-use crate::support::program::is_to_end;
+use crate::support::program::shutdown_requested;
 use crate::support::rng::Rng;
 
 /// A fault of one node.
@@ -52,7 +52,7 @@ pub(crate) const FAULTS: [Fault; 13] = [
     network("slow", Mode::Delay(Duration::from_millis(50)), 2500),
     network("slower", Mode::Delay(Duration::from_millis(400)), 2500),
     network("black-hole", Mode::BlackHole, 2500),
-    network("lost-replies", Mode::SwallowReplies, 1500),
+    network("lost-replies", Mode::DropReplies, 1500),
     network("late-replies", Mode::HoldReplies, 1500),
     network("overtaking", Mode::Overtake(Duration::from_millis(150)), 2500),
     network("overtaking", Mode::Overtake(Duration::from_millis(400)), 2500),
@@ -70,7 +70,7 @@ const BREAK_QUORUM_PERCENT: u64 = 12;
 /// Injects faults and heals nodes until `end`, then heals all nodes.
 pub(crate) fn inject_until(nodes: &mut [Node], faults: &[Fault], end: Moment, rng: &mut Rng) {
     let mut next = Moment::now();
-    while !end.left().is_zero() && !is_to_end() {
+    while !end.left().is_zero() && !shutdown_requested() {
         for node in nodes.iter_mut() {
             if node.outage.is_some_and(|outage| outage.until.left().is_zero()) {
                 node.heal();

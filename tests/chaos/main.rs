@@ -77,7 +77,7 @@ fn main() -> ExitCode {
         job::work(run, millis);
         return ExitCode::SUCCESS;
     }
-    if !program::is_wanted("chaos", &args) {
+    if !program::is_selected("chaos", &args) {
         return ExitCode::SUCCESS;
     }
     let settings = match Settings::read() {
@@ -98,7 +98,7 @@ fn main() -> ExitCode {
     });
     let report = report.into_inner().expect("not poisoned");
     report.show();
-    if program::is_to_end() {
+    if program::shutdown_requested() {
         println!("interrupted");
         return ExitCode::from(130);
     }
@@ -110,7 +110,7 @@ fn main() -> ExitCode {
 fn play_rounds(settings: &Settings, nodes: u64, report: &Mutex<Report>) {
     for number in 0.. {
         let round = Round::play(settings, number, nodes);
-        if program::is_to_end() {
+        if program::shutdown_requested() {
             return;
         }
         let verdict = Verdict::on(&round);

@@ -49,7 +49,7 @@ impl Node {
     /// one clock, which would put nearly all fencing tokens in order whichever node computed them.
     fn simulate_clock_skew(&self) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock") + self.ahead;
-        self.server.redis.tell(&["SET", &format!("{KEY}:fence"), &now.as_micros().to_string(), "NX"]);
+        self.server.redis.send(&["SET", &format!("{KEY}:fence"), &now.as_micros().to_string(), "NX"]);
     }
 
     /// Injects `fault`, which is planned to last for `length`.

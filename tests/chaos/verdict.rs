@@ -73,8 +73,8 @@ impl Verdict {
         for job in &jobs[1..] {
             if before.last > job.first {
                 let overlap = before.last.since(job.first);
-                let from = (job.first - KILL_MARGIN).by_the_wall();
-                let stalled = stalls::between(from, before.last.by_the_wall());
+                let from = (job.first - KILL_MARGIN).to_system_time();
+                let stalled = stalls::between(from, before.last.to_system_time());
                 // The margin between KILL and the end of the lease must absorb ordinary delays, so a stall is
                 // an excuse only if it exceeds the overlap by a third of that margin.
                 if overlap.as_duration() + KILL_MARGIN / 3 <= stalled {

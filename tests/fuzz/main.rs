@@ -138,7 +138,7 @@ fn length(bytes: &[u8]) {
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if !program::is_wanted("fuzz", &args.iter().map(String::as_str).collect::<Vec<_>>()) {
+    if !program::is_selected("fuzz", &args.iter().map(String::as_str).collect::<Vec<_>>()) {
         return ExitCode::SUCCESS;
     }
     let number = |name| program::number(name).unwrap_or_else(|error| panic!("{error}"));

@@ -9,19 +9,19 @@ use super::{
     PRINTS_BYE_ON_TERM, RENEWAL_INTERVAL, TREE, TREE_SIZE, TTL, assert_no_job_left, start_tree, stop,
 };
 use crate::support::hang::Hung;
+use crate::support::job_dir::{BYSTANDER, guard_of, untouched};
 use crate::support::jobs::{Gate, KEY, sh};
-use crate::support::lease::{dead_before, end_of_lease};
-use crate::support::nest::{WITNESS, guard_of, untouched};
+use crate::support::lease::{assert_dead_before, end_of_lease};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Nest, Process, Run, Running, Server, proc, wait_until};
+use crate::support::{JobDir, Process, Run, Running, Server, proc, wait_until};
 
 #[test]
 fn a_stopped_guard_is_resumed_at_once() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let gate = Gate::new(&server);
     let script = format!("trap 'echo noticed' TERM; echo $$; {}; exit 4", gate.wait());
-    let mut run = sh(&server, &[], &script).in_dir(nest.dir()).spawn();
+    let mut run = sh(&server, &[], &script).in_dir(dir.path()).spawn();
     let job = run.job();
     let guard = guard_of(&run.wrapper());
     for _ in 0..20 {
@@ -35,8 +35,8 @@ fn a_stopped_guard_is_resumed_at_once() {
 #[test]
 fn only_kill_and_stop_affect_the_guard() {
     let server = Server::start();
-    let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = start_healthy_job(&server, &nest, &gate);
+    let (dir, gate) = (JobDir::new(), Gate::new(&server));
+    let (run, job) = start_healthy_job(&server, &dir, &gate);
     let guard = guard_of(&run.wrapper());
     for signal in Signal::iterator().filter(|signal| !matches!(signal, SIGKILL | SIGSTOP)) {
         guard.signal(signal);
@@ -48,11 +48,11 @@ fn only_kill_and_stop_affect_the_guard() {
 #[test]
 fn a_guard_stopped_during_the_wait_is_resumed_and_starts_the_job() {
     let server = Server::start();
-    let nest = Nest::new();
-    server.redis.tell(&["SET", KEY, "foreign"]);
-    let mut run = sh(&server, &[], "echo ran").in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    server.redis.send(&["SET", KEY, "foreign"]);
+    let mut run = sh(&server, &[], "echo ran").in_dir(dir.path()).spawn();
     guard_of(&run.wrapper()).signal(SIGSTOP);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.wait_for_stdout("ran\n");
     run.finish().any_output().within(Duration::from_secs(10)).expect_status(0);
 }
@@ -61,9 +61,9 @@ fn a_guard_stopped_during_the_wait_is_resumed_and_starts_the_job() {
 const LONG_TTL: &str = "6s";
 
 /// Starts a job that prints "noticed" on TERM, and exits with 4 once `gate` opens.
-fn start_healthy_job(server: &Server, nest: &Nest, gate: &Gate) -> (Running, Process) {
+fn start_healthy_job(server: &Server, dir: &JobDir, gate: &Gate) -> (Running, Process) {
     let script = format!("trap 'echo noticed' TERM; echo $$; {}; exit 4", gate.wait());
-    let mut run = sh(server, &["--ttl", LONG_TTL], &script).in_dir(nest.dir()).spawn();
+    let mut run = sh(server, &["--ttl", LONG_TTL], &script).in_dir(dir.path()).spawn();
     let job = run.job();
     (run, job)
 }
@@ -96,8 +96,8 @@ fn assert_undisturbed(server: &Server, mut run: Running, job: &Process, gate: &G
 #[test]
 fn a_healthy_job_survives_a_pause_of_the_wrapper_within_its_lease() {
     let server = Server::start();
-    let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = start_healthy_job(&server, &nest, &gate);
+    let (dir, gate) = (JobDir::new(), Gate::new(&server));
+    let (run, job) = start_healthy_job(&server, &dir, &gate);
     for _ in 0..3 {
         pause(&[run.wrapper()]);
         wait_for_renewals(&server, 1);
@@ -108,8 +108,8 @@ fn a_healthy_job_survives_a_pause_of_the_wrapper_within_its_lease() {
 #[test]
 fn a_healthy_job_survives_a_pause_of_wrapper_and_guard_within_its_lease() {
     let server = Server::start();
-    let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = start_healthy_job(&server, &nest, &gate);
+    let (dir, gate) = (JobDir::new(), Gate::new(&server));
+    let (run, job) = start_healthy_job(&server, &dir, &gate);
     for guard_first in [false, true] {
         let mut both = vec![run.wrapper(), guard_of(&run.wrapper())];
         if guard_first {
@@ -124,8 +124,8 @@ fn a_healthy_job_survives_a_pause_of_wrapper_and_guard_within_its_lease() {
 #[test]
 fn a_resumed_wrapper_resumes_its_stopped_guard() {
     let server = Server::start();
-    let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = start_healthy_job(&server, &nest, &gate);
+    let (dir, gate) = (JobDir::new(), Gate::new(&server));
+    let (run, job) = start_healthy_job(&server, &dir, &gate);
     let guard = guard_of(&run.wrapper());
     stop(&run.wrapper());
     stop(&guard);
@@ -138,8 +138,8 @@ fn a_resumed_wrapper_resumes_its_stopped_guard() {
 #[test]
 fn a_healthy_job_survives_a_pause_of_everything_within_its_lease() {
     let server = Server::start();
-    let (nest, gate) = (Nest::new(), Gate::new(&server));
-    let (run, job) = start_healthy_job(&server, &nest, &gate);
+    let (dir, gate) = (JobDir::new(), Gate::new(&server));
+    let (run, job) = start_healthy_job(&server, &dir, &gate);
     pause(&[run.wrapper(), guard_of(&run.wrapper()), job.clone()]);
     assert_undisturbed(&server, run, &job, &gate);
 }
@@ -148,8 +148,8 @@ fn a_healthy_job_survives_a_pause_of_everything_within_its_lease() {
 #[test]
 fn the_job_is_ended_when_all_processes_resume_after_the_lease() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
+    let dir = JobDir::new();
+    let (mut run, tree) = start_tree(&server, &dir, &["--ttl", TTL], TREE);
     let guard = guard_of(&run.wrapper());
     stop(&run.wrapper());
     stop(&guard);
@@ -167,15 +167,15 @@ fn the_job_is_ended_when_all_processes_resume_after_the_lease() {
     );
     outcome.any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead));
-    assert_no_job_left(&nest);
+    assert_no_job_left(&dir);
 }
 
 /// Simulates a suspended machine. On resume the deadline is long past, but no KILL has been sent yet.
 #[test]
 fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
+    let dir = JobDir::new();
+    let (mut run, tree) = start_tree(&server, &dir, &["--ttl", TTL], TREE);
     let hung = Hung::new(&guard_of(&run.wrapper()));
     stop(&run.wrapper());
     wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
@@ -187,14 +187,14 @@ fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
     outcome.check(!outcome.stderr_text().contains("does not die"), "no report of an unkillable job");
     outcome.any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead), "{tree:?}");
-    assert_no_job_left(&nest);
+    assert_no_job_left(&dir);
 }
 
 #[test]
 fn the_wrapper_kills_the_job_if_the_guard_hangs_at_the_deadline() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (mut run, tree) = start_tree(&server, &nest, &["--ttl", TTL], TREE);
+    let dir = JobDir::new();
+    let (mut run, tree) = start_tree(&server, &dir, &["--ttl", TTL], TREE);
     let guard = guard_of(&run.wrapper());
     let hung = Hung::new(&guard);
     wait_for_renewals(&server, 1);
@@ -202,8 +202,8 @@ fn the_wrapper_kills_the_job_if_the_guard_hangs_at_the_deadline() {
     server.pause();
     wait_until("the guard was killed", SOON, || hung.was_killed());
     // At most one renewal can fall between reading `end` and pausing Redis.
-    dead_before(end + RENEWAL_INTERVAL, &tree);
-    assert_no_job_left(&nest);
+    assert_dead_before(end + RENEWAL_INTERVAL, &tree);
+    assert_no_job_left(&dir);
     run.finish().any_output().expect_status(79);
 }
 
@@ -212,11 +212,11 @@ fn the_wrapper_kills_the_job_if_the_guard_hangs_at_the_deadline() {
 #[test]
 fn with_a_hung_guard_the_jobs_daemons_die_and_inherited_children_survive() {
     let server = Server::start();
-    let nest = Nest::new();
-    let line = format!("{WITNESS} & exec redlock-run --ttl {TTL} --key {KEY} sh -c \"$0\"");
-    let run = Run::of("sh", ["-c", &line, TREE]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+    let dir = JobDir::new();
+    let line = format!("{BYSTANDER} & exec redlock-run --ttl {TTL} --key {KEY} sh -c \"$0\"");
+    let run = Run::of("sh", ["-c", &line, TREE]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let mut run = run.spawn();
-    nest.all("sleep", TREE_SIZE + 1);
+    dir.all("sleep", TREE_SIZE + 1);
     let witness =
         proc::children(run.pid()).into_iter().find(|child| proc::name(child.pid).as_deref() == Some("sleep"));
     let witness = witness.expect("a child of the shell that became the wrapper");
@@ -226,27 +226,27 @@ fn with_a_hung_guard_the_jobs_daemons_die_and_inherited_children_survive() {
     run.signal(SIGCONT);
     wait_until("the guard was killed", SOON, || hung.was_killed());
     run.finish().any_output().expect_status(79);
-    assert_eq!(nest.jobs(), std::slice::from_ref(&witness));
+    assert_eq!(dir.jobs(), std::slice::from_ref(&witness));
     untouched(&witness);
 }
 
 #[test]
 fn a_stopped_job_whose_lock_is_lost_is_continued_to_clean_up() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     // The grace period is 2 s, which is plenty for printing one line.
-    let mut run = sh(&server, &["--ttl", "8s"], PRINTS_BYE_ON_TERM).in_dir(nest.dir()).spawn();
+    let mut run = sh(&server, &["--ttl", "8s"], PRINTS_BYE_ON_TERM).in_dir(dir.path()).spawn();
     let job = run.job();
     stop(&job);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     run.finish().stdout(format!("{}\nbye\n", job.pid)).stderr_contains("lost").expect_status(79);
 }
 
 #[test]
 fn a_stopped_job_of_a_killed_wrapper_is_continued_to_clean_up() {
     let server = Server::start();
-    let nest = Nest::new();
-    let mut run = sh(&server, &["--ttl", "30s"], PRINTS_BYE_ON_TERM).in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    let mut run = sh(&server, &["--ttl", "30s"], PRINTS_BYE_ON_TERM).in_dir(dir.path()).spawn();
     let job = run.job();
     stop(&job);
     run.signal(SIGKILL);
@@ -256,8 +256,8 @@ fn a_stopped_job_of_a_killed_wrapper_is_continued_to_clean_up() {
 #[test]
 fn a_stopped_job_keeps_its_lock() {
     let server = Server::start();
-    let nest = Nest::new();
-    let (run, job) = start_healthy_job(&server, &nest, &Gate::new(&server));
+    let dir = JobDir::new();
+    let (run, job) = start_healthy_job(&server, &dir, &Gate::new(&server));
     stop(&job);
     wait_for_renewals(&server, 3);
     assert_eq!(job.state(), 'T', "the job must stay stopped");

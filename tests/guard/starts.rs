@@ -8,22 +8,22 @@ use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGTSTP};
 
 use super::stop;
 use crate::support::hang::Hung;
+use crate::support::job_dir::{guard_of, supervises};
 use crate::support::jobs::{KEY, sh};
-use crate::support::lease::{dead_before, end_of_lease};
-use crate::support::nest::{guard_of, supervises};
+use crate::support::lease::{assert_dead_before, end_of_lease};
 use crate::support::wait::{SOON, wait_for};
 use crate::support::{
-    Mode, Nest, Process, Proxy, Run, Running, Server, proc, side_by_side, tools, trials, wait_until,
+    JobDir, Mode, Process, Proxy, Run, Running, Server, in_parallel, proc, tools, trials, wait_until,
 };
 
 #[test]
 fn a_waiter_whose_guard_is_killed_reports_it_and_runs_nothing() {
     let server = Server::start();
-    let nest = Nest::new();
-    server.redis.tell(&["SET", KEY, "foreign"]);
-    let mut run = sh(&server, &[], "echo ran").in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    server.redis.send(&["SET", KEY, "foreign"]);
+    let mut run = sh(&server, &[], "echo ran").in_dir(dir.path()).spawn();
     guard_of(&run.wrapper()).signal(SIGKILL);
-    server.redis.tell(&["DEL", KEY]);
+    server.redis.send(&["DEL", KEY]);
     let outcome = run.finish();
     outcome.check(outcome.stdout_text().is_empty(), "no job without a guard");
     outcome.check(outcome.code() != Some(0), "a failure");
@@ -37,13 +37,13 @@ fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
     let name = "the_run_exits_71_if_the_guard_is_killed_before_exec";
     let Some(strace) = tools::find(name, "strace") else { return };
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     // Delay the guard's setsid() by five seconds. The job waits for it before exec.
     let delay_setsid = ["-f", "-qq", "-o", "/dev/null", "-e", "inject=setsid:delay_enter=5000000"];
     let program = ["redlock-run", "--url", &server.url(), "--key", KEY, "--", "sleep", "600"];
     let mut run =
         Run::of("setsid", [&[strace.to_str().expect("text")][..], &delay_setsid, &program].concat())
-            .in_dir(nest.dir())
+            .in_dir(dir.path())
             .spawn();
     let guard = wait_for("a guard", SOON, || {
         proc::descendants(run.wrapper().pid)
@@ -63,15 +63,15 @@ fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
 fn a_signal_to_the_preforked_process_does_not_affect_the_job() {
     let name = "a_signal_to_the_preforked_process_does_not_affect_the_job";
     let Some(strace) = tools::find(name, "strace") else { return };
-    side_by_side(2, |number| {
+    in_parallel(2, |number| {
         let server = Server::start();
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let delay_setsid = ["-f", "-qq", "-o", "calls", "-e", "inject=setsid:delay_enter=5000000"];
         let program = ["redlock-run", "--url", &server.url(), "--key", KEY, "echo", "ran"];
         let line = [&[strace.to_str().expect("text")][..], &delay_setsid, &program].concat();
-        let mut run = Run::of("setsid", line).in_dir(nest.dir()).spawn();
+        let mut run = Run::of("setsid", line).in_dir(dir.path()).spawn();
         let guard = wait_for("the guard is about to leave the session", SOON, || {
-            let calls = std::fs::read_to_string(nest.dir().join("calls")).ok()?;
+            let calls = std::fs::read_to_string(dir.path().join("calls")).ok()?;
             calls.lines().find(|line| line.contains("setsid("))?.split(' ').next()?.parse().ok()
         });
         proc::children(guard)[0].signal([SIGTERM, SIGSTOP][number as usize]);
@@ -83,12 +83,12 @@ fn a_signal_to_the_preforked_process_does_not_affect_the_job() {
 #[test]
 fn a_guard_killed_while_the_job_starts_is_not_reported_as_a_lost_lease() {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     // A PATH so long that searching it takes tens of milliseconds.
     let path = "/x:".repeat(40_000) + "/usr/bin:/bin";
     for trial in 0..trials(10) {
         let run = Run::on(&server, ["--key", KEY, "--", "sleep", "600"]).env("PATH", &path);
-        let mut run = run.in_dir(nest.dir()).spawn();
+        let mut run = run.in_dir(dir.path()).spawn();
         let guard = guard_of(&run.wrapper());
         wait_until("the job is forked", SOON, || !proc::children(guard.pid).is_empty());
         thread::sleep(Duration::from_millis(u64::from(trial % 10)));
@@ -171,17 +171,17 @@ fn a_start_order_read_after_the_lease_expired_starts_nothing() {
 fn a_job_stopped_before_exec_resumes_with_the_run_or_dies_with_the_lease() {
     for lease_expires in [false, true] {
         let server = Server::start();
-        let nest = Nest::new();
-        server.redis.tell(&["SET", KEY, "foreign"]);
+        let dir = JobDir::new();
+        server.redis.send(&["SET", KEY, "foreign"]);
         let dirs: Vec<String> = (0..3000).map(|number| format!("/nowhere/{number}")).collect();
         let path = format!("{}:/usr/bin:/bin", dirs.join(":"));
         let ttl = if lease_expires { "2s" } else { "30s" };
-        let run = sh(&server, &["-v", "--ttl", ttl], "echo ran").in_dir(nest.dir()).env("PATH", path);
-        let mut run = run.resumable().spawn();
+        let run = sh(&server, &["-v", "--ttl", ttl], "echo ran").in_dir(dir.path()).env("PATH", path);
+        let mut run = run.in_own_process_group().spawn();
         run.wait_for_stderr("held by");
         let (wrapper, guard) = (run.wrapper(), guard_of(&run.wrapper()));
         let hung = Hung::new(&guard);
-        server.redis.tell(&["DEL", KEY]);
+        server.redis.send(&["DEL", KEY]);
         wait_until("the wrapper has ordered the start", SOON, || supervises(&wrapper));
         run.signal(SIGTSTP);
         drop(hung);
@@ -236,20 +236,20 @@ fn a_freeze_at_any_moment_starts_no_job_outside_its_lease() {
 /// Like [`a_freeze_at_any_moment_starts_no_job_outside_its_lease`], but with KILL.
 #[test]
 fn killing_the_wrapper_at_any_moment_leaves_no_process_behind() {
-    side_by_side(60, |number| {
+    in_parallel(60, |number| {
         let server = Server::start();
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let script = "trap '' TERM; (setsid tail -f /dev/null &) ; exec tail -f /dev/null";
-        let run = sh(&server, &["--ttl", "1s"], script).in_dir(nest.dir()).spawn();
+        let run = sh(&server, &["--ttl", "1s"], script).in_dir(dir.path()).spawn();
         // A little later in each trial: there is no condition to wait for between two system calls.
         thread::sleep(Duration::from_micros(250) * number);
         run.wrapper().signal(SIGKILL);
         wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
         // A job that started at the last moment needs some time to die.
-        let left: Vec<Process> = nest.jobs();
-        dead_before(SystemTime::now() + Duration::from_millis(100), &left);
+        let left: Vec<Process> = dir.jobs();
+        assert_dead_before(SystemTime::now() + Duration::from_millis(100), &left);
         // This includes a guard that was forked at the last moment.
-        wait_until("no process is left", SOON, || nest.processes().is_empty());
+        wait_until("no process is left", SOON, || dir.processes().is_empty());
     });
 }
 
@@ -257,9 +257,9 @@ fn killing_the_wrapper_at_any_moment_leaves_no_process_behind() {
 fn killing_the_guard_at_any_moment_leaves_no_process_behind() {
     let server = Server::start();
     for number in 0..40_u32 {
-        let nest = Nest::new();
+        let dir = JobDir::new();
         let script = "trap '' TERM; (setsid tail -f /dev/null &) ; exec tail -f /dev/null";
-        let mut run = sh(&server, &["--ttl", "5s"], script).in_dir(nest.dir()).spawn();
+        let mut run = sh(&server, &["--ttl", "5s"], script).in_dir(dir.path()).spawn();
         let guard = guard_of(&run.wrapper());
         // A little later in each trial: there is no condition to wait for between two system calls.
         thread::sleep(Duration::from_micros(250) * number);
@@ -267,7 +267,7 @@ fn killing_the_guard_at_any_moment_leaves_no_process_behind() {
         let outcome = run.finish();
         outcome.check(outcome.code() != Some(0), "a failure");
         outcome.check(outcome.stderr_text().contains("guard"), "a message about the guard");
-        assert!(nest.processes().is_empty(), "killed after {number} × 250 µs: {:?}", nest.processes());
+        assert!(dir.processes().is_empty(), "killed after {number} × 250 µs: {:?}", dir.processes());
         assert!(!server.redis.exists(KEY), "the lock must be released");
     }
 }
@@ -275,9 +275,9 @@ fn killing_the_guard_at_any_moment_leaves_no_process_behind() {
 #[test]
 fn a_killed_waiter_leaves_no_guard() {
     let server = Server::start();
-    let nest = Nest::new();
-    server.redis.tell(&["SET", KEY, "foreign"]);
-    let mut run = sh(&server, &["-v"], "echo ran").in_dir(nest.dir()).spawn();
+    let dir = JobDir::new();
+    server.redis.send(&["SET", KEY, "foreign"]);
+    let mut run = sh(&server, &["-v"], "echo ran").in_dir(dir.path()).spawn();
     run.wait_for_stderr("held by");
     let guard = guard_of(&run.wrapper());
     run.signal(SIGKILL);

@@ -54,7 +54,7 @@ impl Client {
 
     /// Sends one command that must succeed and whose reply does not matter.
     #[track_caller]
-    pub(crate) fn tell(&self, words: &[&str]) {
+    pub(crate) fn send(&self, words: &[&str]) {
         self.query::<redis::Value>(words);
     }
 

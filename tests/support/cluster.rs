@@ -29,7 +29,7 @@ impl Cluster {
         let replicas = servers.len() - 3;
         let first = &servers[0];
         for (server, slots) in servers.iter().zip(SLOTS.windows(2)) {
-            server.redis.tell(&[
+            server.redis.send(&[
                 "CLUSTER",
                 "ADDSLOTSRANGE",
                 &slots[0].to_string(),
@@ -37,13 +37,13 @@ impl Cluster {
             ]);
         }
         for [host, port, bus] in &addresses[1..] {
-            first.redis.tell(&["CLUSTER", "MEET", host, port, bus]);
+            first.redis.send(&["CLUSTER", "MEET", host, port, bus]);
         }
         let cluster = Self { servers };
         cluster.wait_until_ready();
         for replica in 0..replicas {
             let master: String = cluster.servers[replica].redis.query(&["CLUSTER", "MYID"]);
-            cluster.servers[3 + replica].redis.tell(&["CLUSTER", "REPLICATE", &master]);
+            cluster.servers[3 + replica].redis.send(&["CLUSTER", "REPLICATE", &master]);
             wait_until("the replica is connected to its master", SOON, || {
                 cluster.servers[3 + replica]
                     .redis
@@ -77,25 +77,25 @@ impl Cluster {
     }
 
     /// The index of the master that `key`'s slot is initially assigned to.
-    pub(crate) fn master_of(&self, key: &str) -> usize {
+    pub(crate) fn initial_master_of(&self, key: &str) -> usize {
         let slot: u16 = self.servers[0].redis.query(&["CLUSTER", "KEYSLOT", key]);
         SLOTS.iter().rposition(|first| *first <= slot).expect("a slot")
     }
 
     /// Moves the slot of `key` to the master at `index`, with all keys in it.
     pub(crate) fn move_slot(&self, key: &str, index: usize) {
-        let (from, to) = (&self.servers[self.master_of(key)].redis, &self.servers[index]);
+        let (from, to) = (&self.servers[self.initial_master_of(key)].redis, &self.servers[index]);
         let slot = from.query::<u16>(&["CLUSTER", "KEYSLOT", key]).to_string();
         let [old, new]: [String; 2] = [from, &to.redis].map(|redis| redis.query(&["CLUSTER", "MYID"]));
-        to.redis.tell(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &old]);
-        from.tell(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &new]);
+        to.redis.send(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &old]);
+        from.send(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &new]);
         loop {
             let keys: Vec<String> = from.query(&["CLUSTER", "GETKEYSINSLOT", &slot, "10"]);
             let Some(key) = keys.first() else { break };
-            from.tell(&["MIGRATE", "127.0.0.1", &to.port().to_string(), key, "0", "1000"]);
+            from.send(&["MIGRATE", "127.0.0.1", &to.port().to_string(), key, "0", "1000"]);
         }
         for server in &self.servers[..3] {
-            server.redis.tell(&["CLUSTER", "SETSLOT", &slot, "NODE", &new]);
+            server.redis.send(&["CLUSTER", "SETSLOT", &slot, "NODE", &new]);
         }
     }
 

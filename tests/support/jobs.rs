@@ -24,7 +24,7 @@ pub(crate) const IGNORES_TERM: &str = "trap '' TERM; echo $$; while :; do sleep 
 
 /// A Python job that prints how many RTMIN+5 signals it received before an RTMIN+6. Real-time signals never
 /// merge, so a signal that is forwarded twice is counted twice.
-pub(crate) const QUEUES: &str = "
+pub(crate) const COUNTS_SIGNALS: &str = "
 import signal
 counted, last = signal.SIGRTMIN + 5, signal.SIGRTMIN + 6
 signal.pthread_sigmask(signal.SIG_BLOCK, {counted, last})
@@ -53,7 +53,7 @@ pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
 
 /// Returns the outcome of a run whose lease is so short that a machine stall of `stall` can make it expire.
 /// Retries up to ten times if the run lost its lock (79) and the machine stalled for that long.
-pub(crate) fn on_a_short_lease(stall: Duration, run: impl Fn() -> Outcome) -> Outcome {
+pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Outcome {
     for _ in 0..10 {
         let started = Instant::now();
         let outcome = run();
@@ -66,7 +66,7 @@ pub(crate) fn on_a_short_lease(stall: Duration, run: impl Fn() -> Outcome) -> Ou
 
 /// The maximum number of waits that a waiter can begin within `length`. Each lasts at least 0.75 s, unless a
 /// wake-up ends it.
-pub(crate) fn waits_within(length: Duration) -> u64 {
+pub(crate) fn max_waits_in(length: Duration) -> u64 {
     u64::try_from(length.as_millis() / 750).expect("a short time") + 1
 }
 
@@ -103,7 +103,7 @@ impl Gate {
 /// Checks a lock's whole life cycle: acquire, renew, wait, release and handover. `run` builds a run from
 /// options and a script.
 #[track_caller]
-pub(crate) fn whole_life(server: &Server, run: impl Fn(&[&str], &str) -> Run) {
+pub(crate) fn assert_life_cycle(server: &Server, run: impl Fn(&[&str], &str) -> Run) {
     let gate = Gate::new(server);
     let script = format!("echo $$; {}", gate.wait());
     let mut holder = run(&["--ttl", "3s"], &script).spawn();

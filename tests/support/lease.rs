@@ -41,7 +41,7 @@ const KILL_MARGIN: Duration = Duration::from_millis(107);
 
 /// Asserts that all `processes` die before `end`, allowing for the time that the machine stalled.
 #[track_caller]
-pub(crate) fn dead_before(end: SystemTime, processes: &[Process]) {
+pub(crate) fn assert_dead_before(end: SystemTime, processes: &[Process]) {
     stalls::watch();
     let alive = last_seen_alive(processes);
     let Ok(late) = alive.duration_since(end) else { return };
@@ -52,7 +52,7 @@ pub(crate) fn dead_before(end: SystemTime, processes: &[Process]) {
 
 /// Waits until all of `processes` are dead, and asserts that the lock was held until then.
 #[track_caller]
-pub(crate) fn held_until_dead(server: &Server, processes: &[Process]) {
+pub(crate) fn assert_held_until_dead(server: &Server, processes: &[Process]) {
     wait_until("the job's processes are dead", SOON, || {
         let held = server.redis.exists(KEY);
         // Check the processes after the key: a process that is alive now was also alive when the key was read.

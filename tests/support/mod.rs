@@ -2,21 +2,21 @@
 //! waiting for conditions.
 
 pub(crate) mod bash;
-pub(crate) mod borrowed;
 pub(crate) mod certificates;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod container;
+pub(crate) mod dns;
+pub(crate) mod downloads;
 pub(crate) mod fake;
 pub(crate) mod freezer;
 pub(crate) mod hang;
 pub(crate) mod host;
+pub(crate) mod job_dir;
 pub(crate) mod jobs;
 pub(crate) mod lease;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod moment;
-pub(crate) mod names;
-pub(crate) mod nest;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod network;
 mod old_docker;
@@ -40,7 +40,7 @@ pub(crate) mod tools;
 pub(crate) mod wait;
 
 pub(crate) use client::Client;
-pub(crate) use nest::Nest;
+pub(crate) use job_dir::JobDir;
 pub(crate) use outcome::Outcome;
 pub(crate) use proc::Process;
 pub(crate) use proxy::Proxy;
@@ -52,7 +52,7 @@ pub(crate) use wait::wait_until;
 
 /// Runs `count` independent trials, five at a time since they mostly wait. Each trial gets its number.
 #[allow(dead_code)] // Not used by the trials and chaos programs.
-pub(crate) fn side_by_side(count: u32, trial: impl Fn(u32) + Sync) {
+pub(crate) fn in_parallel(count: u32, trial: impl Fn(u32) + Sync) {
     const THREADS: u32 = 5;
     std::thread::scope(|scope| {
         for first in 0..THREADS.min(count) {

@@ -31,7 +31,7 @@ impl Moment {
     }
 
     /// Converts a past moment to wall-clock time, using the clock's current setting.
-    pub(crate) fn by_the_wall(self) -> SystemTime {
+    pub(crate) fn to_system_time(self) -> SystemTime {
         SystemTime::now() - Self::now().since(self).as_duration()
     }
 

@@ -34,13 +34,13 @@ pub(crate) fn under_test() -> Result<String, String> {
 }
 
 /// The path of this test program.
-pub(crate) fn own_file() -> String {
+pub(crate) fn current_exe() -> String {
     let path = env::current_exe().expect("the test program's path");
     path.to_str().expect("a UTF-8 path").to_owned()
 }
 
 /// Whether the arguments of `cargo test` select the test program `name`. With `--list`, prints the name and returns false.
-pub(crate) fn is_wanted(name: &str, args: &[&str]) -> bool {
+pub(crate) fn is_selected(name: &str, args: &[&str]) -> bool {
     if args.contains(&"--ignored") {
         return false;
     }
@@ -56,7 +56,7 @@ pub(crate) fn is_wanted(name: &str, args: &[&str]) -> bool {
 static STOP: AtomicBool = AtomicBool::new(false);
 
 /// Whether a signal has requested a shutdown.
-pub(crate) fn is_to_end() -> bool {
+pub(crate) fn shutdown_requested() -> bool {
     STOP.load(Ordering::Relaxed)
 }
 

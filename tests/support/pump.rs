@@ -25,7 +25,7 @@ pub(crate) enum Mode {
     /// arrives when the mode is switched back, as after a network that was cut.
     BlackHole,
     /// Requests are executed, but replies are dropped. Connections that lost a reply are closed at the next mode change.
-    SwallowReplies,
+    DropReplies,
     /// Requests are executed, but replies are held back until the next mode change.
     HoldReplies,
     /// Replies come one byte at a time, this far apart.
@@ -224,7 +224,7 @@ impl Connection {
         let mut client = client;
         match phase.mode {
             // A real stream cannot skip bytes, so the connection must end after a dropped reply.
-            Some(Mode::SwallowReplies) => {
+            Some(Mode::DropReplies) => {
                 phase.wait_for_end(None);
                 Err(io::ErrorKind::ConnectionReset.into())
             }

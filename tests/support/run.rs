@@ -90,7 +90,7 @@ impl Run {
     }
 
     /// Starts the run in its own process group, as a shell with job control does, so that it can be stopped and resumed.
-    pub(crate) fn resumable(mut self) -> Self {
+    pub(crate) fn in_own_process_group(mut self) -> Self {
         self.command.process_group(0);
         self
     }

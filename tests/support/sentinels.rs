@@ -19,7 +19,7 @@ use super::wait::{SOON, wait_until};
 pub(crate) const MASTER: &str = "mymaster";
 
 /// The servers and their Sentinels.
-pub(crate) struct Watched {
+pub(crate) struct SentinelGroup {
     /// The initial master, then its replicas.
     pub(crate) servers: Vec<Server>,
     sentinels: Vec<Sentinel>,
@@ -58,7 +58,7 @@ impl Sentinel {
     }
 }
 
-impl Watched {
+impl SentinelGroup {
     /// Starts a master, `replicas` replicas and three Sentinels. `password` is that of the servers.
     pub(crate) fn start(replicas: usize, password: Option<&str>, sentinel_password: Option<&str>) -> Self {
         let auth_args = password.map(|password| vec!["--requirepass", password, "--masterauth", password]);
@@ -135,7 +135,7 @@ impl Watched {
     /// Cuts the replicas off from the master; clients do not notice.
     pub(crate) fn cut_off_replicas(&self) {
         let master = &self.servers[self.master().expect("a master")].redis;
-        master.tell(&["ACL", "SETUSER", "default", "-psync", "-sync", "-replconf"]);
+        master.send(&["ACL", "SETUSER", "default", "-psync", "-sync", "-replconf"]);
         master.query::<u64>(&["CLIENT", "KILL", "TYPE", "replica"]);
     }
 

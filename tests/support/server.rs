@@ -14,8 +14,8 @@ use nix::unistd::Pid;
 use redis::RedisError;
 use tempfile::TempDir;
 
-use super::borrowed;
 use super::client::Client;
+use super::downloads;
 use super::wait::{SOON, wait_until};
 
 /// Debian's `redis-tools` contains the server under this name. The binary chooses its role by `argv[0]`.
@@ -47,7 +47,7 @@ impl Server {
     }
 
     /// Like `start_with`, and enables DEBUG and the protected settings, which Redis 7 and later disable by default.
-    pub(crate) fn start_unlocked(args: &[&str]) -> Self {
+    pub(crate) fn start_with_debug(args: &[&str]) -> Self {
         let enable = ["--enable-protected-configs", "yes", "--enable-debug-command", "yes"];
         let enable = if is_redis_6() { &[][..] } else { &enable };
         Self::start_with(&[args, enable].concat())
@@ -218,7 +218,7 @@ pub(super) fn program() -> PathBuf {
         // `make test-servers`
         let borrowed = given.to_str().and_then(|given| given.strip_prefix("borrowed:"));
         return borrowed
-            .map_or(given.clone().into(), |name| borrowed::server("all", name).expect("the server"));
+            .map_or(given.clone().into(), |name| downloads::server("all", name).expect("the server"));
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =

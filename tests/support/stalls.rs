@@ -26,7 +26,7 @@ pub(crate) fn watch() {
     WATCHED.call_once(|| {
         for processor in 0..thread::available_parallelism().map_or(1, NonZero::get) {
             thread::spawn(move || {
-                stay_on(processor);
+                pin_to_cpu(processor);
                 loop {
                     probe();
                 }
@@ -73,7 +73,7 @@ fn probe() {
 }
 
 /// Pins this thread to one processor. If that fails, the thread stays unpinned.
-pub(crate) fn stay_on(processor: usize) {
+pub(crate) fn pin_to_cpu(processor: usize) {
     // SAFETY: a cpu_set_t is plain data, for which all zeroes is the empty set; the call reads it.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();

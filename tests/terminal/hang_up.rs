@@ -9,7 +9,7 @@ use super::{SIGNAL_LOGGER, finish_logger, start_logger_without_shell, until_seen
 use crate::support::jobs::KEY;
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Process, Run, Server, proc, tools, wait_until};
+use crate::support::{JobDir, Process, Run, Server, proc, tools, wait_until};
 
 /// On a hang-up, the kernel sends HUP only to the session leader.
 #[test]
@@ -18,11 +18,11 @@ fn the_job_gets_one_hup_when_the_wrapper_leads_the_session() {
         return;
     };
     let server = Server::start();
-    let nest = Nest::new();
-    let mut pty = start_logger_without_shell(&server, &nest, &python);
+    let dir = JobDir::new();
+    let mut pty = start_logger_without_shell(&server, &dir, &python);
     pty.hang_up();
-    until_seen(&nest, "SIGHUP");
-    assert_eq!(finish_logger(&nest, &pty.leader()), "SIGHUP");
+    until_seen(&dir, "SIGHUP");
+    assert_eq!(finish_logger(&dir, &pty.leader()), "SIGHUP");
     assert!(pty.wait().success());
     assert!(!server.redis.exists(KEY));
 }
@@ -34,16 +34,16 @@ fn the_job_gets_one_hup_when_a_shell_leads_the_session() {
         return;
     };
     let server = Server::start();
-    let nest = Nest::new();
-    nest.script("counts.py", SIGNAL_LOGGER);
+    let dir = JobDir::new();
+    dir.script("counts.py", SIGNAL_LOGGER);
     let line = format!("redlock-run --key job {python} counts.py; true");
-    let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+    let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let mut pty = Pty::spawn(run.into_command());
-    until_seen(&nest, "ready");
-    let wrapper = nest.one("redlock-run");
-    while_wrapper_hangs(&nest, &wrapper, "SIGHUP", || pty.hang_up());
+    until_seen(&dir, "ready");
+    let wrapper = dir.one("redlock-run");
+    while_wrapper_hangs(&dir, &wrapper, "SIGHUP", || pty.hang_up());
     assert_eq!(pty.wait().signal(), Some(libc::SIGHUP), "the shell's exit status");
-    assert_eq!(finish_logger(&nest, &wrapper), "SIGHUP");
+    assert_eq!(finish_logger(&dir, &wrapper), "SIGHUP");
     wait_until("the lock is released", SOON, || !server.redis.exists(KEY));
 }
 
@@ -56,49 +56,49 @@ fn a_hup_that_the_shell_forwards_is_not_forwarded_again() {
     };
     let direct = shell_hang_up(&python, "", |_, pty| pty.hang_up());
     assert_eq!(direct, "SIGHUP SIGUSR1 SIGHUP");
-    let wrapped = shell_hang_up(&python, "redlock-run --key job", |nest, pty| {
-        while_wrapper_hangs(nest, &nest.one("redlock-run"), "SIGHUP", || pty.hang_up());
+    let wrapped = shell_hang_up(&python, "redlock-run --key job", |dir, pty| {
+        while_wrapper_hangs(dir, &dir.one("redlock-run"), "SIGHUP", || pty.hang_up());
     });
     assert_eq!(wrapped, direct);
 }
 
 /// Returns the signals that the job gets on a hang-up, under a shell that forwards HUP and exits later. A USR1
 /// separates the shell's HUP from the kernel's.
-fn shell_hang_up(python: &str, prefix: &str, hang_up: impl FnOnce(&Nest, &mut Pty)) -> String {
+fn shell_hang_up(python: &str, prefix: &str, hang_up: impl FnOnce(&JobDir, &mut Pty)) -> String {
     let server = Server::start();
-    let nest = Nest::new();
-    nest.script("counts.py", SIGNAL_LOGGER);
+    let dir = JobDir::new();
+    dir.script("counts.py", SIGNAL_LOGGER);
     let line = format!(
         "exec 3<&0; trap 'trap \"\" HUP; kill -HUP 0; until [ -e go ]; do sleep 0.02; done; exit 0' HUP; \
          {prefix} {python} counts.py <&3 & wait"
     );
-    let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+    let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let mut pty = Pty::spawn(run.into_command());
-    until_seen(&nest, "ready");
-    let target = nest.named("redlock-run").pop().unwrap_or_else(|| python_process(&nest));
-    hang_up(&nest, &mut pty);
-    until_seen(&nest, "SIGHUP");
+    until_seen(&dir, "ready");
+    let target = dir.named("redlock-run").pop().unwrap_or_else(|| python_process(&dir));
+    hang_up(&dir, &mut pty);
+    until_seen(&dir, "SIGHUP");
     target.signal(SIGUSR1);
-    until_seen(&nest, "SIGUSR1");
-    nest.script("go", "");
+    until_seen(&dir, "SIGUSR1");
+    dir.script("go", "");
     assert!(pty.wait().success(), "the shell's exit status");
-    wait_until("the kernel's HUP has arrived", SOON, || nest.read("seen").ends_with("SIGHUP"));
-    finish_logger(&nest, &target)
+    wait_until("the kernel's HUP has arrived", SOON, || dir.read("seen").ends_with("SIGHUP"));
+    finish_logger(&dir, &target)
 }
 
-fn python_process(nest: &Nest) -> Process {
+fn python_process(dir: &JobDir) -> Process {
     let is_python =
         |process: &&Process| proc::name(process.pid).is_some_and(|name| name.starts_with("python"));
-    nest.processes().iter().find(is_python).expect("a python process").clone()
+    dir.processes().iter().find(is_python).expect("a python process").clone()
 }
 
 #[test]
 fn a_hang_up_kills_a_job_without_a_handler_and_releases_the_lock() {
     let server = Server::start();
-    let nest = Nest::new();
-    let run = Run::on(&server, ["--key", KEY, "sleep", "600"]).in_dir(nest.dir());
+    let dir = JobDir::new();
+    let run = Run::on(&server, ["--key", KEY, "sleep", "600"]).in_dir(dir.path());
     let mut pty = Pty::spawn(run.into_command());
-    let job = nest.one("sleep");
+    let job = dir.one("sleep");
     pty.hang_up();
     assert_eq!(pty.wait().signal(), Some(libc::SIGHUP));
     assert!(job.is_dead());

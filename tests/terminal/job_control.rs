@@ -6,12 +6,12 @@ use nix::libc;
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 
 use super::{Terminal, until_running, until_stopped};
+use crate::support::job_dir::guard_of;
 use crate::support::jobs::KEY;
-use crate::support::lease::{dead_before, end_of_lease};
-use crate::support::nest::guard_of;
+use crate::support::lease::{assert_dead_before, end_of_lease};
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Run, Server, proc, wait_until};
+use crate::support::{JobDir, Run, Server, proc, wait_until};
 
 #[test]
 fn a_background_process_of_the_job_survives_and_is_not_waited_for() {
@@ -20,7 +20,7 @@ fn a_background_process_of_the_job_survives_and_is_not_waited_for() {
     terminal.prompt();
     assert_eq!(terminal.status(), "0");
     assert!(!terminal.server.redis.exists(KEY));
-    assert!(!terminal.nest.one("sleep").is_dead());
+    assert!(!terminal.dir.one("sleep").is_dead());
 }
 
 /// ^Z and `fg`, three times, then ^C.
@@ -57,8 +57,8 @@ fn ctrl_z_and_fg_work_without_a_guard() {
 fn a_nested_run_is_suspended_and_resumed_with_the_outer_run() {
     let mut terminal = Terminal::new();
     terminal.bash.type_line("redlock-run --key job redlock-run --key inner sleep 600");
-    let job = terminal.nest.one("sleep");
-    let wrappers = terminal.nest.all("redlock-run", 2);
+    let job = terminal.dir.one("sleep");
+    let wrappers = terminal.dir.all("redlock-run", 2);
     let all = [&wrappers[0], &wrappers[1], &job];
     for _ in 0..2 {
         terminal.bash.pty.write("\x1a");
@@ -162,7 +162,7 @@ fn a_job_that_handles_ctrl_z_is_not_stopped() {
     let mut terminal = Terminal::new();
     let script = "trap 'echo minded' TSTP; echo >ready; while :; do read -t 1 key; done";
     terminal.bash.type_line(&format!("redlock-run --key job bash -c \"{script}\""));
-    wait_until("the job is ready", SOON, || terminal.nest.has("ready"));
+    wait_until("the job is ready", SOON, || terminal.dir.has("ready"));
     terminal.bash.pty.write("\x1a");
     terminal.bash.pty.read_until("minded");
     terminal.bash.wait_for_foreground("redlock-run");
@@ -174,7 +174,7 @@ fn a_job_that_handles_ctrl_z_is_not_stopped() {
 #[test]
 fn the_wait_for_the_lock_can_be_suspended_and_resumed() {
     let mut terminal = Terminal::new();
-    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.server.redis.send(&["SET", KEY, "foreign"]);
     terminal.bash.type_line("redlock-run --key job echo ran");
     terminal.bash.pty.read_until("held by");
     terminal.bash.pty.write("\x1a");
@@ -182,7 +182,7 @@ fn the_wait_for_the_lock_can_be_suspended_and_resumed() {
     assert!(shown.contains("Stopped"), "{shown}");
     terminal.bash.type_line("fg");
     terminal.bash.wait_for_foreground("redlock-run");
-    terminal.server.redis.tell(&["DEL", KEY]);
+    terminal.server.redis.send(&["DEL", KEY]);
     terminal.bash.pty.read_until("ran\r\n");
     terminal.prompt();
     assert_eq!(terminal.status(), "0");
@@ -243,7 +243,7 @@ fn a_background_job_leaves_the_terminal_to_the_shell() {
 #[test]
 fn a_message_from_a_background_run_is_printed_despite_tostop() {
     let mut terminal = Terminal::new();
-    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.server.redis.send(&["SET", KEY, "foreign"]);
     terminal.bash.type_line("stty tostop; redlock-run -n --key job true & wait $!; echo \"status $?\"");
     terminal.bash.pty.read_until("held by");
     terminal.bash.pty.read_until("status 75");
@@ -253,9 +253,9 @@ fn a_message_from_a_background_run_is_printed_despite_tostop() {
 #[test]
 fn a_background_waiter_prints_nothing_until_fg() {
     let mut terminal = Terminal::new();
-    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.server.redis.send(&["SET", KEY, "foreign"]);
     terminal.bash.run("redlock-run --key job sleep 600 &");
-    wait_until("the wrapper has started", SOON, || terminal.nest.named("redlock-run").len() == 1);
+    wait_until("the wrapper has started", SOON, || terminal.dir.named("redlock-run").len() == 1);
     // In the foreground, the waiter would print a message within 1.5 s.
     let shown = terminal.bash.run("sleep 1.5; echo done");
     assert_eq!(shown.trim_end(), "done");
@@ -270,7 +270,7 @@ fn a_job_whose_lease_ends_while_it_is_suspended_is_killed_and_fg_gives_79() {
     terminal.bash.pty.write("\x1a");
     terminal.prompt();
     until_stopped(&[&wrapper]);
-    dead_before(end_of_lease(&terminal.server), &[job]);
+    assert_dead_before(end_of_lease(&terminal.server), &[job]);
     terminal.bash.type_line("fg");
     terminal.prompt();
     assert_eq!(terminal.status(), "79");
@@ -282,12 +282,12 @@ fn a_shell_with_job_control_may_be_the_job() {
     terminal.bash.type_line("PS1='inner> ' redlock-run --key job bash --norc --noprofile -i");
     terminal.bash.pty.read_until("inner> ");
     terminal.bash.pty.write("sleep 600\n");
-    terminal.nest.one("sleep");
+    terminal.dir.one("sleep");
     terminal.bash.pty.write("\x1a");
     terminal.bash.pty.read_until("Stopped");
     terminal.bash.pty.read_until("inner> ");
     terminal.bash.pty.write("fg\n");
-    wait_until("sleep has resumed", SOON, || terminal.nest.one("sleep").state() == 'S');
+    wait_until("sleep has resumed", SOON, || terminal.dir.one("sleep").state() == 'S');
     terminal.bash.pty.write("\x03");
     terminal.bash.pty.read_until("inner> ");
     terminal.bash.pty.write("exit 6\n");
@@ -302,8 +302,8 @@ fn the_shell_regains_the_terminal_when_an_inner_shell_is_killed() {
     terminal.bash.type_line("PS1='inner> ' redlock-run --key job bash --norc --noprofile -i");
     terminal.bash.pty.read_until("inner> ");
     terminal.bash.pty.write("sleep 600\n");
-    let sleep = terminal.nest.one("sleep");
-    let wrapper = terminal.nest.one("redlock-run");
+    let sleep = terminal.dir.one("sleep");
+    let wrapper = terminal.dir.one("redlock-run");
     let inner = proc::children(guard_of(&wrapper).pid).remove(0);
     inner.signal(SIGKILL);
     terminal.prompt();
@@ -319,10 +319,10 @@ fn ctrl_z_stops_nothing_in_a_session_without_job_control() {
         // The command is the session leader, or a child of it.
         for line in [format!("exec {command}"), format!("{command}; exit $?")] {
             let server = Server::start();
-            let nest = Nest::new();
+            let dir = JobDir::new();
             let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url());
-            let mut pty = Pty::spawn(run.in_dir(nest.dir()).into_command());
-            let job = nest.one("sleep");
+            let mut pty = Pty::spawn(run.in_dir(dir.path()).into_command());
+            let job = dir.one("sleep");
             pty.write("\x1a");
             // The terminal handles keys in order, so ^Z takes effect before ^C ends the job.
             pty.read_until("^Z");

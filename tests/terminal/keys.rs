@@ -5,11 +5,11 @@ use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 
 use super::{SIGNAL_LOGGER, Terminal, finish_logger, start_logger_without_shell, while_wrapper_hangs};
 use crate::support::hang::Hung;
-use crate::support::jobs::{KEY, QUEUES};
-use crate::support::lease::held_until_dead;
-use crate::support::nest::{guard_of, supervises};
+use crate::support::job_dir::{guard_of, supervises};
+use crate::support::jobs::{COUNTS_SIGNALS, KEY};
+use crate::support::lease::assert_held_until_dead;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Process, Server, proc, tools, wait_until};
+use crate::support::{JobDir, Process, Server, proc, tools, wait_until};
 
 /// GoogleCloudPlatform/berglas#158, astral-sh/uv#11009: two interrupts for one ^C.
 #[test]
@@ -18,9 +18,9 @@ fn ctrl_c_and_ctrl_backslash_each_reach_the_job_once() {
     let mut terminal = Terminal::new();
     let wrapper = terminal.start_logger(&python);
     for (key, name) in [("\x03", "SIGINT"), ("\x1c", "SIGQUIT")] {
-        while_wrapper_hangs(&terminal.nest, &wrapper, name, || terminal.bash.pty.write(key));
+        while_wrapper_hangs(&terminal.dir, &wrapper, name, || terminal.bash.pty.write(key));
     }
-    assert_eq!(finish_logger(&terminal.nest, &wrapper), "SIGINT SIGQUIT");
+    assert_eq!(finish_logger(&terminal.dir, &wrapper), "SIGINT SIGQUIT");
     terminal.prompt();
     assert_eq!(terminal.status(), "0");
 }
@@ -29,11 +29,11 @@ fn ctrl_c_and_ctrl_backslash_each_reach_the_job_once() {
 fn ctrl_c_reaches_the_job_once_without_a_shell() {
     let Some(python) = tools::python("ctrl_c_reaches_the_job_once_without_a_shell") else { return };
     let server = Server::start();
-    let nest = Nest::new();
-    let mut pty = start_logger_without_shell(&server, &nest, &python);
+    let dir = JobDir::new();
+    let mut pty = start_logger_without_shell(&server, &dir, &python);
     let wrapper = pty.leader();
-    while_wrapper_hangs(&nest, &wrapper, "SIGINT", || pty.write("\x03"));
-    assert_eq!(finish_logger(&nest, &wrapper), "SIGINT");
+    while_wrapper_hangs(&dir, &wrapper, "SIGINT", || pty.write("\x03"));
+    assert_eq!(finish_logger(&dir, &wrapper), "SIGINT");
     assert!(pty.wait().success());
 }
 
@@ -49,7 +49,7 @@ fn signals_sent_by_a_process_are_forwarded_exactly_once() {
         terminal.until_seen(signal.as_str());
         expected.push(signal.as_str());
     }
-    assert_eq!(finish_logger(&terminal.nest, &wrapper), expected.join(" "));
+    assert_eq!(finish_logger(&terminal.dir, &wrapper), expected.join(" "));
     terminal.prompt();
 }
 
@@ -70,12 +70,12 @@ fn leftovers_get_the_signal_even_if_the_leader_dies_at_once() {
 /// Starts a run that acquires its lock while the guard hangs, so the job cannot start. The process is the wrapper.
 fn about_to_start() -> (Terminal, Process, Hung) {
     let mut terminal = Terminal::new();
-    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.server.redis.send(&["SET", KEY, "foreign"]);
     terminal.bash.type_line("redlock-run --key job sleep 600");
     terminal.bash.pty.read_until("held by");
-    let wrapper = terminal.nest.one("redlock-run");
+    let wrapper = terminal.dir.one("redlock-run");
     let hung = Hung::new(&guard_of(&wrapper));
-    terminal.server.redis.tell(&["DEL", KEY]);
+    terminal.server.redis.send(&["DEL", KEY]);
     wait_until("the wrapper has asked the guard to start the job", SOON, || supervises(&wrapper));
     (terminal, wrapper, hung)
 }
@@ -90,7 +90,7 @@ fn a_key_pressed_before_the_job_starts_is_not_lost() {
         drop(hung);
         terminal.prompt();
         assert_eq!(terminal.status(), status, "{shown}");
-        for process in terminal.nest.processes() {
+        for process in terminal.dir.processes() {
             process.signal(Signal::SIGKILL);
         }
     }
@@ -114,7 +114,7 @@ fn a_key_pressed_before_the_fork_and_handled_after_it_is_not_lost() {
         drop(wrapper_hung);
         terminal.prompt();
         assert_eq!(terminal.status(), status, "{shown}");
-        for process in terminal.nest.processes() {
+        for process in terminal.dir.processes() {
             process.signal(Signal::SIGKILL);
         }
     }
@@ -125,10 +125,10 @@ fn a_key_pressed_before_the_fork_and_handled_after_it_is_not_lost() {
 fn no_signal_sent_by_a_process_is_duplicated() {
     let Some(python) = tools::python("no_signal_sent_by_a_process_is_duplicated") else { return };
     let mut terminal = Terminal::new();
-    terminal.nest.script("queues.py", QUEUES);
+    terminal.dir.script("queues.py", COUNTS_SIGNALS);
     terminal.bash.type_line(&format!("redlock-run --key job {python} queues.py"));
     terminal.bash.pty.read_until("ready\r\n");
-    let wrapper = terminal.nest.one("redlock-run");
+    let wrapper = terminal.dir.one("redlock-run");
     for _ in 0..20 {
         wrapper.signal_number(libc::SIGRTMIN() + 5);
     }
@@ -142,7 +142,7 @@ fn no_signal_sent_by_a_process_is_duplicated() {
 fn a_job_that_signals_its_own_group_gets_the_signal_once() {
     let mut terminal = Terminal::new();
     // The job waits 0.5 s for a possible duplicate, then exits with 4 plus the number of TERMs.
-    terminal.nest.script("job", "n=0; trap 'n=$((n+1))' TERM; kill -TERM 0; sleep 0.5; exit $((n + 4))");
+    terminal.dir.script("job", "n=0; trap 'n=$((n+1))' TERM; kill -TERM 0; sleep 0.5; exit $((n + 4))");
     terminal.bash.run("redlock-run --key job sh ./job");
     assert_eq!(terminal.status(), "5");
 }
@@ -157,13 +157,13 @@ fn ctrl_c_ends_the_job_and_the_shells_loop() {
     assert!(!shown.contains("again"), "{shown}");
     assert_eq!(terminal.status(), "130");
     assert!(!terminal.server.redis.exists(KEY));
-    assert!(terminal.nest.named("sleep").is_empty());
+    assert!(terminal.dir.named("sleep").is_empty());
 }
 
 #[test]
 fn ctrl_c_ends_the_wait_for_the_lock() {
     let mut terminal = Terminal::new();
-    terminal.server.redis.tell(&["SET", KEY, "foreign"]);
+    terminal.server.redis.send(&["SET", KEY, "foreign"]);
     terminal.bash.type_line("redlock-run --key job sleep 600");
     terminal.bash.pty.read_until("held by");
     terminal.bash.pty.write("\x03");
@@ -176,16 +176,16 @@ fn after_ctrl_c_the_lock_is_held_while_a_subshell_cleans_up() {
     let mut terminal = Terminal::new();
     // A command started with `&` ignores INT and cannot trap it; env restores the default.
     let cleanup = "trap 'sleep 5; echo >clean; exit 0' INT; echo >ready; while :; do sleep 0.02; done";
-    terminal.nest.script("job", &format!("env --default-signal sh -c \"{cleanup}\" & exec sleep 600"));
+    terminal.dir.script("job", &format!("env --default-signal sh -c \"{cleanup}\" & exec sleep 600"));
     terminal.bash.type_line("redlock-run --ttl 4s --key job sh ./job");
-    wait_until("the subshell is ready", SOON, || terminal.nest.has("ready"));
-    let leader = proc::children(guard_of(&terminal.nest.one("redlock-run")).pid).remove(0);
+    wait_until("the subshell is ready", SOON, || terminal.dir.has("ready"));
+    let leader = proc::children(guard_of(&terminal.dir.one("redlock-run")).pid).remove(0);
     let subshell = proc::children(leader.pid).remove(0);
     terminal.bash.pty.write("\x03");
-    held_until_dead(&terminal.server, &[leader, subshell]);
+    assert_held_until_dead(&terminal.server, &[leader, subshell]);
     terminal.prompt();
     assert_eq!(terminal.status(), "130", "the leader's status");
-    assert!(terminal.nest.has("clean"));
+    assert!(terminal.dir.has("clean"));
     assert!(!terminal.server.redis.exists(KEY));
 }
 
@@ -194,10 +194,10 @@ fn a_subshell_that_ignores_ctrl_c_is_killed_when_kill_after_expires() {
     let mut terminal = Terminal::new();
     let script = "(trap '' INT; echo >ready; exec tail -f /dev/null) & wait";
     terminal.bash.type_line(&format!("redlock-run --kill-after 300ms --key job sh -c \"{script}\""));
-    wait_until("the subshell is ready", SOON, || terminal.nest.has("ready"));
-    let leftover = terminal.nest.one("tail");
+    wait_until("the subshell is ready", SOON, || terminal.dir.has("ready"));
+    let leftover = terminal.dir.one("tail");
     terminal.bash.pty.write("\x03");
-    held_until_dead(&terminal.server, &[leftover]);
+    assert_held_until_dead(&terminal.server, &[leftover]);
     terminal.prompt();
     assert_eq!(terminal.status(), "130");
 }
@@ -208,12 +208,12 @@ fn ctrl_c_reaches_the_job_once_when_stdin_is_a_pipe() {
         return;
     };
     let mut terminal = Terminal::new();
-    terminal.nest.script("counts.py", SIGNAL_LOGGER);
+    terminal.dir.script("counts.py", SIGNAL_LOGGER);
     terminal.bash.type_line(&format!("echo dump | redlock-run --key job {python} counts.py"));
     terminal.until_seen("ready");
-    let wrapper = terminal.nest.one("redlock-run");
-    while_wrapper_hangs(&terminal.nest, &wrapper, "SIGINT", || terminal.bash.pty.write("\x03"));
-    assert_eq!(finish_logger(&terminal.nest, &wrapper), "SIGINT");
+    let wrapper = terminal.dir.one("redlock-run");
+    while_wrapper_hangs(&terminal.dir, &wrapper, "SIGINT", || terminal.bash.pty.write("\x03"));
+    assert_eq!(finish_logger(&terminal.dir, &wrapper), "SIGINT");
     terminal.prompt();
 }
 
@@ -222,8 +222,8 @@ fn a_change_of_the_window_size_reaches_the_job_once() {
     let Some(python) = tools::python("a_change_of_the_window_size_reaches_the_job_once") else { return };
     let mut terminal = Terminal::new();
     let wrapper = terminal.start_logger(&python);
-    while_wrapper_hangs(&terminal.nest, &wrapper, "SIGWINCH", || terminal.bash.pty.resize(47, 111));
-    assert_eq!(finish_logger(&terminal.nest, &wrapper), "SIGWINCH");
+    while_wrapper_hangs(&terminal.dir, &wrapper, "SIGWINCH", || terminal.bash.pty.resize(47, 111));
+    assert_eq!(finish_logger(&terminal.dir, &wrapper), "SIGWINCH");
     terminal.prompt();
     let size = terminal.bash.run("redlock-run --key job stty size");
     assert_eq!(size.trim(), "47 111");

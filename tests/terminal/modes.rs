@@ -4,24 +4,24 @@ use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 use nix::sys::termios::{LocalFlags, Termios};
 
 use super::{Action, Terminal};
+use crate::support::job_dir::guard_of;
 use crate::support::jobs::KEY;
-use crate::support::nest::guard_of;
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
-use crate::support::{Nest, Run, Server, wait_until};
+use crate::support::{JobDir, Run, Server, wait_until};
 
 /// Returns the terminal's modes before and after `script`. Uses `sh -c`, since an interactive bash restores them
 /// itself.
-fn modes_after(script: &str, during: impl Fn(&Server, &Nest)) -> [Termios; 2] {
+fn modes_after(script: &str, during: impl Fn(&Server, &JobDir)) -> [Termios; 2] {
     let server = Server::start();
-    let nest = Nest::new();
+    let dir = JobDir::new();
     let line = format!("echo started; read x; {script}; echo over; sleep 600");
-    let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(nest.dir());
+    let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let mut pty = Pty::spawn(run.into_command());
     pty.read_until("started");
     let before = pty.modes();
     pty.write("\n");
-    during(&server, &nest);
+    during(&server, &dir);
     pty.read_until("over");
     [before, pty.modes()]
 }
@@ -29,8 +29,8 @@ fn modes_after(script: &str, during: impl Fn(&Server, &Nest)) -> [Termios; 2] {
 /// The start of a command whose job turns echo and line editing off. Each test adds the rest and the closing quote.
 const CHANGES_MODES: &str = "redlock-run --ttl 3s --key job sh -c 'stty -echo -icanon; echo >ready; ";
 
-fn wait_for_changed_modes(nest: &Nest) {
-    wait_until("the modes are changed", SOON, || nest.has("ready"));
+fn wait_for_changed_modes(dir: &JobDir) {
+    wait_until("the modes are changed", SOON, || dir.has("ready"));
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn the_modes_are_restored_after_a_job_that_a_signal_killed() {
 #[test]
 fn the_modes_are_restored_after_a_job_whose_lock_was_lost() {
     let script = format!("{CHANGES_MODES} trap \"\" TERM; while :; do sleep 0.05; done'");
-    let [before, after] = modes_after(&script, |server, nest| {
-        wait_for_changed_modes(nest);
-        server.redis.tell(&["DEL", KEY]);
+    let [before, after] = modes_after(&script, |server, dir| {
+        wait_for_changed_modes(dir);
+        server.redis.send(&["DEL", KEY]);
     });
     assert_eq!(before.local_flags, after.local_flags);
 }
@@ -56,9 +56,9 @@ fn the_modes_are_restored_after_a_job_whose_lock_was_lost() {
 #[test]
 fn the_modes_are_restored_when_the_job_traps_term_after_losing_its_lock() {
     let script = format!("{CHANGES_MODES} trap \"exit 3\" TERM; while :; do sleep 0.05; done'");
-    let [before, after] = modes_after(&script, |server, nest| {
-        wait_for_changed_modes(nest);
-        server.redis.tell(&["DEL", KEY]);
+    let [before, after] = modes_after(&script, |server, dir| {
+        wait_for_changed_modes(dir);
+        server.redis.send(&["DEL", KEY]);
     });
     assert_eq!(before.local_flags, after.local_flags);
 }
@@ -66,9 +66,9 @@ fn the_modes_are_restored_when_the_job_traps_term_after_losing_its_lock() {
 #[test]
 fn the_modes_are_restored_after_a_job_whose_guard_was_killed() {
     let script = format!("{CHANGES_MODES} exec tail -f /dev/null'");
-    let [before, after] = modes_after(&script, |_, nest| {
-        wait_for_changed_modes(nest);
-        guard_of(&nest.one("redlock-run")).signal(SIGKILL);
+    let [before, after] = modes_after(&script, |_, dir| {
+        wait_for_changed_modes(dir);
+        guard_of(&dir.one("redlock-run")).signal(SIGKILL);
     });
     assert_eq!(before.local_flags, after.local_flags);
 }
@@ -95,7 +95,7 @@ fn the_shell_owns_the_terminal_however_the_run_ends() {
         terminal.bash.next_prompt();
         assert!(terminal.bash.owns_the_terminal(), "after {what}");
         assert_eq!(terminal.status(), status, "after {what}");
-        wait_until("the job is dead", SOON, || terminal.nest.named("sleep").is_empty());
+        wait_until("the job is dead", SOON, || terminal.dir.named("sleep").is_empty());
         wait_until("the lock is free", SOON, || !terminal.server.redis.exists(KEY));
     }
 }
@@ -106,5 +106,5 @@ const ENDS: [(&str, Action, &str); 5] = [
     ("a killed wrapper", |_, wrapper, _| wrapper.signal(SIGKILL), "137"),
     ("a killed guard", |_, wrapper, _| guard_of(wrapper).signal(SIGKILL), "137"),
     ("a TERM", |_, wrapper, _| wrapper.signal(SIGTERM), "143"),
-    ("a lost lock", |server, _, _| server.redis.tell(&["DEL", KEY]), "79"),
+    ("a lost lock", |server, _, _| server.redis.send(&["DEL", KEY]), "79"),
 ];

@@ -73,7 +73,7 @@ fn a_job_reads_from_both_the_terminal_and_a_pipe() {
     let mut terminal = Terminal::new();
     let job = "sh -c 'read p </dev/tty; read q; echo p=$p q=$q'";
     terminal.bash.type_line(&format!("echo piped | redlock-run --key job {job}"));
-    terminal.nest.one("redlock-run");
+    terminal.dir.one("redlock-run");
     terminal.bash.type_line("typed");
     terminal.bash.pty.read_until("p=typed q=piped");
     terminal.prompt();
@@ -93,7 +93,7 @@ fn check_pager(test: &str, line: &str) {
     }
     let mut terminal = Terminal::new();
     let lines: Vec<String> = (1..=500).map(|number| format!("line {number}.")).collect();
-    terminal.nest.script("text", &lines.join("\n"));
+    terminal.dir.script("text", &lines.join("\n"));
     terminal.bash.type_line(line);
     terminal.bash.pty.read_until("line 10.");
     terminal.bash.pty.write("G");
@@ -136,5 +136,5 @@ fn an_editor_starts_takes_keys_is_suspended_and_ends() {
     terminal.bash.pty.write("osecond\x1b:wq\r");
     terminal.prompt();
     assert_eq!(terminal.status(), "0");
-    assert_eq!(terminal.nest.read("text"), "first\nsecond");
+    assert_eq!(terminal.dir.read("text"), "first\nsecond");
 }

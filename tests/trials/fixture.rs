@@ -19,7 +19,7 @@ use crate::plan::Plan;
 use crate::roles;
 use crate::scanner::{Scanner, Stat};
 use crate::support::jobs::KEY;
-use crate::support::program::{is_to_end, own_file};
+use crate::support::program::{current_exe, shutdown_requested};
 use crate::support::{Proxy, Server};
 use crate::tree::Tree;
 use crate::watch::{Stalls, Watch};
@@ -64,7 +64,7 @@ pub(crate) enum TrialError {
 
 /// Fails if a signal has requested a shutdown.
 pub(crate) fn check_interrupted() -> Result<(), TrialError> {
-    if is_to_end() { Err(TrialError::Interrupted) } else { Ok(()) }
+    if shutdown_requested() { Err(TrialError::Interrupted) } else { Ok(()) }
 }
 
 /// The fixture of one trial. Fields are dropped in this order.
@@ -204,7 +204,7 @@ impl Drop for Fixture<'_> {
 
 /// Builds `redlock-run … -- JOB`. With a `log`, a shell first starts a bystander that writes to it.
 fn wrapper_command(plan: &Plan, context: &Context, log: Option<&str>, marker: &str) -> Command {
-    let program = own_file();
+    let program = current_exe();
     let mut words = vec![context.program.clone()];
     words.extend(["--key", KEY, "--ttl"].map(str::to_owned));
     words.push(format!("{}ms", plan.ttl.as_millis()));

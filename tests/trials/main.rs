@@ -92,7 +92,7 @@ fn main() -> ExitCode {
     match args[..] {
         [roles::JOB, _, owner, shape, on_term] => roles::run_job(owner, shape, on_term),
         [roles::BYSTANDER, owner, log] => roles::run_bystander(owner, log),
-        _ if !program::is_wanted("trials", &args) => return ExitCode::SUCCESS,
+        _ if !program::is_selected("trials", &args) => return ExitCode::SUCCESS,
         _ => {}
     }
     let settings = match Settings::read() {
@@ -107,7 +107,7 @@ fn main() -> ExitCode {
     println!("{}", settings.heading());
     let report = run_all(&settings, &context);
     report.show();
-    if program::is_to_end() {
+    if program::shutdown_requested() {
         println!("interrupted");
         return ExitCode::from(130);
     }
@@ -156,7 +156,7 @@ fn run_all(settings: &Settings, context: &Context) -> Report {
 const TRIES: u32 = 3;
 
 fn work(settings: &Settings, context: &Context, next: &AtomicU64, sender: &Sender<Done>) {
-    while !program::is_to_end() {
+    while !program::shutdown_requested() {
         let number = next.fetch_add(1, Ordering::Relaxed);
         if number > settings.last {
             return;

@@ -16,7 +16,7 @@ use nix::sys::wait::wait;
 use nix::unistd::{ForkResult, fork, setsid};
 
 use crate::support::Process;
-use crate::support::program::own_file;
+use crate::support::program::current_exe;
 
 /// The first argument selects the role.
 pub(crate) const JOB: &str = "--as-a-job";
@@ -183,7 +183,7 @@ fn child(body: impl FnOnce()) {
 
 /// The command line of a bystander that is started directly.
 pub(crate) fn bystander(owner: &str, log: &str) -> Command {
-    let mut command = Command::new(own_file());
+    let mut command = Command::new(current_exe());
     command.args([BYSTANDER, owner, log]);
     command
 }

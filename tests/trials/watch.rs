@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::moment::{Moment, Span};
 use crate::scanner::Stat;
-use crate::support::stalls::stay_on;
+use crate::support::stalls::pin_to_cpu;
 use crate::tree::Tree;
 
 /// The sampling interval near the end of the lease, and otherwise.
@@ -79,7 +79,7 @@ impl Stalls {
         for processor in 0..thread::available_parallelism().map_or(1, NonZero::get) {
             let shared = Arc::clone(&stalls);
             thread::spawn(move || {
-                stay_on(processor);
+                pin_to_cpu(processor);
                 loop {
                     let due = Moment::now() + PROBE_INTERVAL;
                     // A stall shows as oversleeping.

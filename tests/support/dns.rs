@@ -11,7 +11,7 @@ use std::thread;
 use nix::libc;
 use tempfile::TempDir;
 
-use super::borrowed::succeeds;
+use super::downloads::succeeds;
 use super::stalls;
 
 /// A name that takes three seconds to resolve to 127.0.0.1.

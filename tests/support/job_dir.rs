@@ -16,43 +16,43 @@ const WRAPPER_AND_GUARD: [&str; 2] = ["redlock-run", GUARD];
 const GUARD: &str = "redlock-guard";
 
 /// A directory and the processes that run in it. Declare it before the run, so that it is dropped last.
-pub(crate) struct Nest {
+pub(crate) struct JobDir {
     dir: TempDir,
 }
 
-impl Nest {
+impl JobDir {
     pub(crate) fn new() -> Self {
-        let dir = tempfile::Builder::new().prefix("redlock-nest-").tempdir();
+        let dir = tempfile::Builder::new().prefix("redlock-job_dir-").tempdir();
         Self { dir: dir.expect("a temporary directory") }
     }
 
     /// Jobs must be started in this directory.
-    pub(crate) fn dir(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.dir.path()
     }
 
     /// Writes the file `name` in the directory.
     pub(crate) fn script(&self, name: &str, text: &str) {
-        fs::write(self.dir().join(name), text).expect("a file");
+        fs::write(self.path().join(name), text).expect("a file");
     }
 
     /// A copy of the program under test that every user can execute: the target directory may lie in root's home.
-    pub(crate) fn program_for_everybody(&self) -> String {
-        let copy = self.dir().join("redlock-run");
+    pub(crate) fn world_executable_copy(&self) -> String {
+        let copy = self.path().join("redlock-run");
         fs::copy(super::run::PROGRAM, &copy).expect("a copy");
-        make_accessible(&copy, 0o755);
+        chmod(&copy, 0o755);
         copy.display().to_string()
     }
 
     /// Whether a job has written something into the file `name`.
     pub(crate) fn has(&self, name: &str) -> bool {
-        fs::metadata(self.dir().join(name)).is_ok_and(|file| file.len() > 0)
+        fs::metadata(self.path().join(name)).is_ok_and(|file| file.len() > 0)
     }
 
     /// The contents of the file `name`, without trailing newlines.
     #[track_caller]
     pub(crate) fn read(&self, name: &str) -> String {
-        let text = fs::read_to_string(self.dir().join(name)).expect("a file that a job wrote");
+        let text = fs::read_to_string(self.path().join(name)).expect("a file that a job wrote");
         text.trim_end_matches('\n').to_string()
     }
 
@@ -60,7 +60,7 @@ impl Nest {
     pub(crate) fn processes(&self) -> Vec<Process> {
         let is_inside = |pid: i32| {
             let cwd = fs::read_link(format!("/proc/{pid}/cwd"));
-            cwd.is_ok_and(|cwd| cwd.starts_with(self.dir()))
+            cwd.is_ok_and(|cwd| cwd.starts_with(self.path()))
         };
         proc::matching(is_inside).into_iter().filter(|process| !process.is_dead()).collect()
     }
@@ -97,7 +97,7 @@ impl Nest {
     }
 }
 
-impl Drop for Nest {
+impl Drop for JobDir {
     fn drop(&mut self) {
         let none_left = || {
             let left = self.processes();
@@ -116,7 +116,7 @@ impl Drop for Nest {
 }
 
 /// Sets the permissions of a file or directory.
-pub(crate) fn make_accessible(path: &Path, mode: u32) {
+pub(crate) fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("chmod to succeed");
 }
 
@@ -136,7 +136,7 @@ pub(crate) fn supervises(wrapper: &Process) -> bool {
 }
 
 /// A process that must never get a signal. It blocks all signals, so any that arrive remain visible as pending.
-pub(crate) const WITNESS: &str = "env --block-signal sleep 7200";
+pub(crate) const BYSTANDER: &str = "env --block-signal sleep 7200";
 
 /// Waits until `process` is asleep. Right after an exec it is still loading its libraries.
 #[track_caller]
@@ -144,7 +144,7 @@ pub(crate) fn sleeps(process: &Process) {
     wait_until("the process sleeps", SOON, || process.state() == 'S');
 }
 
-/// Asserts that a process started as [`WITNESS`] is alive, is not stopped, and was never sent a signal.
+/// Asserts that a process started as [`BYSTANDER`] is alive, is not stopped, and was never sent a signal.
 #[track_caller]
 pub(crate) fn untouched(witness: &Process) {
     assert!(!witness.is_dead(), "the witness was killed");
