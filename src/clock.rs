@@ -29,7 +29,6 @@ impl BootTime {
     /// A moment that never comes.
     pub const NEVER: Self = Self(u64::MAX);
 
-    ///
     /// # Panics
     /// If the kernel has no `CLOCK_BOOTTIME`, which Linux has had since 2.6.39.
     pub fn now() -> Self {

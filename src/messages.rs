@@ -111,7 +111,7 @@ pub fn fault(fault: &Fault, default_url: bool) -> String {
 }
 
 fn how_to_name_a_redis() -> String {
-    format!("set REDLOCK_RUN_URL=redis://HOST, for all runs in {SETTINGS_FILE}")
+    format!("set REDLOCK_RUN_URL=redis://HOST, or put it in {SETTINGS_FILE}")
 }
 
 /// Warns that the default address is in use. Runs on different hosts then do not exclude each other, because each locks

@@ -10,7 +10,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, host, tools, wait_until};
 
 const WARNING: &str = "redlock-run: no Redis is named: using redis://127.0.0.1:6379/0 on this host, which other hosts do not share\n\
-    redlock-run:   hint: set REDLOCK_RUN_URL=redis://HOST, for all runs in /etc/redlock-run.conf\n";
+    redlock-run:   hint: set REDLOCK_RUN_URL=redis://HOST, or put it in /etc/redlock-run.conf\n";
 
 /// Starts a Redis at the default address of the current simulated host.
 fn local_redis() -> Server {

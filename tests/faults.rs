@@ -233,7 +233,7 @@ fn an_unreachable_default_address_is_reported_with_a_hint() {
             .finish()
             .stderr(
                 "redlock-run: cannot reach Redis at 127.0.0.1:6379: connection refused; 'true' was not run\n\
-                 redlock-run:   hint: this is the default address; set REDLOCK_RUN_URL=redis://HOST, for all runs \
+                 redlock-run:   hint: this is the default address; set REDLOCK_RUN_URL=redis://HOST, or put it \
                  in /etc/redlock-run.conf\n",
             )
             .expect_status(69);

@@ -81,7 +81,9 @@ fn an_older_run_is_skipped_with_status_0_and_names_the_newer_one() {
     outcome
         .stderr_contains("nothing to do: ")
         .stderr_contains("started a newer run (7) of 'job'")
-        .stderr_contains("  hint: for a roll-back leave --newest out; for smaller numbers from now on, delete KEY:newest\n")
+        .stderr_contains(
+            "  hint: to roll back, omit --newest; to restart the numbering, delete KEY:newest in Redis\n",
+        )
         .expect_status(0);
     sh(&server, &[], "echo back").finish().stdout("back\n").expect_status(0);
     run("6", &["-q"]).expect_status(0);

@@ -113,7 +113,7 @@ fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
     let mut shutdown = Shutdown::new(plan, leader, OtherChildren::default());
     let mut tell = |report| wrapper.send(report);
     if !shutdown.is_over(&mut tell) {
-        // Before the first step, which may open descriptors.
+        // Close now: `Shutdown::step` may open descriptors.
         sys::close_all_but(ours);
         let _ = chdir("/");
         sys::raise_descriptor_limit();

@@ -8,7 +8,7 @@
 //! | the leader | what else must end | signal to the rest |
 //! |---|---|---|
 //! | exits, or dies of PIPE (`… \| head`) | nothing | |
-//! | dies of HUP, INT, QUIT or TERM | its group | the same, if only the leader has got it |
+//! | dies of HUP, INT, QUIT or TERM | its group | that signal, if only the leader got it |
 //! | dies of any other signal: killed, crashed | its group | TERM, unless the group was already required to end |
 //!
 //! The group gets KILL if it has not ended within `--kill-after`. A daemon in its own session keeps running.

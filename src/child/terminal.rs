@@ -39,8 +39,8 @@ impl Terminal {
 }
 
 /// Whether the wrapper's `group` is orphaned, so that no shell could resume it: we have no ancestor in the same session
-/// but in another group. The kernel checks every member of the group, but our own ancestors are enough here: if another
-/// member has such a parent, the group can be resumed with or without us.
+/// but in another group. Unlike the kernel, we ignore the group's other members: if one of them keeps it from being
+/// orphaned, it does so whichever session the guard is in.
 pub(super) fn group_is_orphaned(group: Pid) -> bool {
     let session = getsid(None);
     // The group's leader started the session, so all ancestors are outside of it: cron, ssh, systemd and CI do that.

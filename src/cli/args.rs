@@ -84,7 +84,7 @@ pub struct RunArgs {
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "Delay between TERM and KILL when redlock-run itself ends the command; 0 sends both together. When a lease runs out, the delay is at most half of the TTL [default: min(5s, TTL/4)]. It also applies to processes that a terminated command leaves running [default: 10s]. A forwarded signal never starts this timer"
+        long_help = "Time between TERM and KILL when the lock is lost, at most half of the TTL; 0 sends both together [default: min(5s, TTL/4)]. Also the time that the processes of a terminated command may outlive it [default: 10s]. The command itself gets no KILL after a forwarded signal or redlock-run stop"
     )]
     pub kill_after: Option<OsString>,
 
@@ -125,7 +125,7 @@ pub struct RunArgs {
     #[arg(long, alias = "no-fencing")]
     pub no_trace: bool,
 
-    /// No guard process: the command may outlive a killed redlock-run
+    /// No guard: COMMAND's children may outlive a killed redlock-run
     #[arg(long)]
     pub no_guard: bool,
 

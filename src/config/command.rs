@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 /// Where execvp(3) looks when there is no PATH.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
-/// Programs that only run another one, which is the job as its user knows it.
+/// Programs that only run another program. Messages name that program.
 const LAUNCHERS: [&str; 7] = ["chronic", "env", "ionice", "nice", "nohup", "systemd-cat", "timeout"];
 
 /// Why a command cannot be started.

@@ -66,8 +66,8 @@ pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
     match (given, variable) {
         (Some(text), _) => {
             let ttl = option_duration("--ttl", text)?;
-            range(&format!("--ttl {}", quote(text.as_bytes())), ttl)
-                .map_err(|fact| usage(fact).hint(format!("the default is 30s. {}", limit(text))))
+            let hint = format!("to limit how long a command runs: -- timeout {} COMMAND", text.display());
+            range(&format!("--ttl {}", quote(text.as_bytes())), ttl).map_err(|fact| usage(fact).hint(hint))
         }
         (None, Some(text)) => {
             let ttl = environment_duration("REDLOCK_RUN_TTL", &text)?;
@@ -75,11 +75,6 @@ pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
         }
         (None, None) => Ok(DEFAULT_TTL),
     }
-}
-
-/// A hint for users who mistake the TTL for a time limit on the command.
-fn limit(text: &OsStr) -> String {
-    format!("To limit how long the command runs: -- timeout {} COMMAND", text.to_string_lossy())
 }
 
 pub fn wait_limit(nonblock: bool, wait: Option<&OsStr>, once_per: Option<Period>) -> Result<WaitLimit> {

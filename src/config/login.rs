@@ -53,8 +53,9 @@ pub(super) fn credentials(
         credentials = with_password(credentials, password, &origin);
     }
     if credentials.password.is_none() && credentials.user.is_some() {
-        return Err(contradiction("a Redis user is given but no password")
-            .hint("a password alone is redis://:PASSWORD@host; for a user add --password-file or REDLOCK_RUN_PASSWORD"));
+        return Err(contradiction("a Redis user is given but no password").hint(
+            "add --password-file or REDLOCK_RUN_PASSWORD; if you meant no user, write redis://:PASSWORD@host",
+        ));
     }
     Ok(credentials)
 }

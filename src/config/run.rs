@@ -166,7 +166,7 @@ fn splay(args: &RunArgs, once_per: Option<Period>) -> Result<Duration> {
             "--splay: at most {} (a quarter of the period)",
             show(period.length() / 4)
         ))
-        .hint("a later run would belong to the next tick")),
+        .hint("with a longer delay the job could run into the next tick")),
         Some(_) => Ok(splay),
         None => Ok(Duration::ZERO),
     }
@@ -191,8 +191,8 @@ fn newest(args: &RunArgs) -> Result<Option<u64>> {
 }
 
 /// Whether the command was typed in an interactive shell. Having a terminal is not enough: CI jobs have one, and so do
-/// cron jobs in a container with `tty: true`. But a shell puts each command line in a new foreground process group,
-/// whereas cron jobs are never in the foreground and a service leaves its jobs in the session leader's group.
+/// cron jobs in a container with `tty: true`. But a shell puts each command line in a new foreground process group.
+/// Cron jobs are never in the foreground, and CI jobs stay in the session leader's group.
 fn is_typed() -> bool {
     let group = nix::unistd::getpgrp();
     let has_terminal = nix::unistd::tcgetpgrp(std::io::stdin()).is_ok_and(|foreground| foreground == group);

@@ -57,7 +57,7 @@ impl Settings {
                 }
                 // The line itself is not shown: it may be a password.
                 return Err(contradiction(format!("{place}: not a setting"))
-                    .hint(format!("NAME=VALUE, and these names: {}", NAMES.join(", "))));
+                    .hint(format!("use NAME=VALUE; valid names: {}", NAMES.join(", "))));
             };
             let value = without_comment(value, name != "REDLOCK_RUN_PASSWORD");
             if !value.is_empty() {

@@ -67,7 +67,7 @@ pub enum SideKey {
 }
 
 impl SideKey {
-    /// All, in the order in which scripts get them.
+    /// All side keys.
     pub const ALL: [Self; 6] = [Self::Wake, Self::Fence, Self::Last, Self::Tick, Self::Newest, Self::Runs];
 
     /// The letter that identifies this side key to a script: the first of its name.

@@ -4,7 +4,7 @@ use super::Holder;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
-/// A completed run, as stored at `K:last` and `K:runs`. Only `status` uses it; locking does not depend on it.
+/// A completed run, as stored at `K:last` and `K:runs`. Only the verbs read it; a run does not depend on it.
 ///
 /// `records` in `src/run/mod.rs` builds it. For a killed run, `release.lua` builds it from the lock's value, so fields
 /// that both cases need belong in [`Holder`].

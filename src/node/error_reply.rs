@@ -83,7 +83,7 @@ fn classify(code: &str, details: &str) -> FaultKind {
         ("WRONGTYPE", _) => FaultKind::NotALock,
         ("MOVED" | "ASK" | "CROSSSLOT", _) => FaultKind::Misconfigured,
         ("ERR", _) if says(&["DB index", "invalid DB"]) => FaultKind::Misconfigured,
-        // Inside a script the code of a missing right is ERR.
+        // In a script, a denial has the error code ERR.
         ("NOPERM" | "ERR", Some(right)) => FaultKind::Denied(right),
         ("NOPERM", None) => FaultKind::Denied(Denied::Command),
         // Before a login, Redis rejects a command of more than ten words with an error containing "unauthenticated".

@@ -39,8 +39,8 @@ impl Sentinels {
     }
 
     /// Counts the replicas. A replica is exempt from confirming locks if most Sentinels would not promote it and the
-    /// Sentinels can reach the master. Otherwise master and replicas may be cut off from the Sentinels together, and a
-    /// replica that seems to be down may still be promoted.
+    /// Sentinels can reach the master. If they cannot, they may be cut off from master and replicas alike, and may yet
+    /// promote a replica that seems down.
     fn replicas(&self, nodes: &mut Nodes) -> Result<Replicas, Fault> {
         let replicas = ask(nodes, &["REPLICAS", &self.master], parse, count_replicas)?;
         let is_reachable = |reply| Ok(silence(&parse(reply)?) <= SILENT_MASTER);

@@ -186,7 +186,7 @@ fn under_lock(
 /// | the command ended by itself, whatever the status or signal | yes |
 /// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
 /// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
-/// | any other: a killed guard, a lost lock, a lease that ran out, a command that could not be started | no |
+/// | any other: a killed guard, a loss seen before the release, an expired lease, a failed start | no |
 fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) -> Option<RunRecords> {
     if !config.keeps_records || held.joined {
         return None;

@@ -102,7 +102,7 @@ impl<'a> RunReport<'a> {
 
     /// Reports that the job is being stopped because its lease is expiring or the lock is lost.
     pub(crate) fn tell_lease_ends(&self) {
-        let trouble = self.trouble.as_deref().unwrap_or("this process could not run");
+        let trouble = self.trouble.as_deref().unwrap_or("redlock-run was paused");
         if self.lost {
             // `handle` reports the loss.
         } else if BootTime::now() < self.lease.valid_until {

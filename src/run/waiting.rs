@@ -182,7 +182,7 @@ impl<'a> Waiting<'a> {
         let config = self.config;
         let key = config.options.key();
         if let Some(pid) = outer_holder(&config.options, busy) {
-            let hint = hint("keep REDLOCK_RUN_HELD in its environment, and both share the lock");
+            let hint = hint("pass REDLOCK_RUN_HELD on to this command to share the lock");
             say(&format!("lock {key} is held by pid {pid}, which started this command\n{hint}"));
             return ExitStatus::Config.into();
         }
@@ -268,8 +268,7 @@ fn tell_outdated(config: &RunConfig, newest: &Newest) -> Ending {
         let holder = escape(newest.holder.holder.as_bytes());
         let ago = newest.holder.held_for(SystemTime::now()).map(|ago| format!(" {} ago", show(ago)));
         let (number, key, ago) = (newest.number, config.options.key(), ago.unwrap_or_default());
-        let hint =
-            hint("for a roll-back leave --newest out; for smaller numbers from now on, delete KEY:newest");
+        let hint = hint("to roll back, omit --newest; to restart the numbering, delete KEY:newest in Redis");
         say(&format!("nothing to do: {holder} started a newer run ({number}) of {key}{ago}\n{hint}"));
     }
     ExitStatus::Success.into()

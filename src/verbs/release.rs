@@ -74,7 +74,8 @@ fn release_ours(
 
 fn unconfirmed(left: &[Key], token: Token, fault: Fault, default_url: bool) -> Ending {
     let stays = if fault.maybe_done { "may stay" } else { "stays" };
-    let others = if left.len() > 1 { format!(", as may {} more", left.len() - 1) } else { String::new() };
+    let others =
+        if left.len() > 1 { format!("; {} more may still be held", left.len() - 1) } else { String::new() };
     let text = format!("{}; lock {} {stays} until {}{others}", fault.text, left[0], messages::end_of(token));
     let again = "run this again once Redis answers; if it then exits with 79, the lock was already released";
     let hint = fault.hint.clone().or_else(|| Some(again.to_owned()));
@@ -98,8 +99,10 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
             return Ok(ExitStatus::Free.into());
         }
         _ if found.is_a_lock() => {
-            let fact =
-                format!("{}, which has to release it; nothing was changed", messages::held(key, &found.busy));
+            let fact = format!(
+                "{}; only that tool can free it; nothing was changed",
+                messages::held(key, &found.busy)
+            );
             say(&fact);
             return Ok(ExitStatus::NotALock.into());
         }

@@ -102,7 +102,10 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
             None => (messages::held_by(key, &found.busy), ExitStatus::NotALock),
         },
         _ if found.is_a_lock() => (
-            format!("{}, which has to end it; nothing was changed", messages::held_by(key, &found.busy)),
+            format!(
+                "{}; only that tool can end it; nothing was changed",
+                messages::held_by(key, &found.busy)
+            ),
             ExitStatus::NotALock,
         ),
         (other, _) => {

@@ -22,7 +22,7 @@ pub(crate) struct JobDir {
 
 impl JobDir {
     pub(crate) fn new() -> Self {
-        let dir = tempfile::Builder::new().prefix("redlock-job_dir-").tempdir();
+        let dir = tempfile::Builder::new().prefix("redlock-job-").tempdir();
         Self { dir: dir.expect("a temporary directory") }
     }
 

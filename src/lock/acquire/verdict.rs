@@ -87,8 +87,7 @@ impl Attempt<'_> {
                     continue;
                 }
                 Grant::Free => continue,
-                // One such reply is enough: the record was written to a majority, which may share only one node with
-                // ours.
+                // One such reply is enough: of the majority that stored the record, only one node may have answered.
                 Grant::Done(tick_record, requested_at) => return Verdict::Done(tick_record, requested_at),
                 Grant::Outdated(newest) => return Verdict::Outdated(newest),
             }

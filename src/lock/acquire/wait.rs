@@ -72,7 +72,7 @@ impl Waiter {
         }
         let mut until = now + longest;
         if can_be_woken {
-            // In a cluster the slots are on different servers, and a connection can block on only one.
+            // In a cluster the `--slots` keys are on different servers; BLPOP can watch only one.
             let one = nodes.are_clusters() && slots.len() > 1;
             let (first, watched, longest) = if one {
                 (slot, &slots[slot..=slot], longest.min(OTHER_SLOTS_EVERY))

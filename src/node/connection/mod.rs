@@ -213,8 +213,8 @@ impl Connection {
         self.outgoing = None;
     }
 
-    /// Whether closing now could lose a release. If a server cannot send its reply to a request that sets the key, it
-    /// discards the release queued after it. (Over plain TCP it keeps reading.)
+    /// Whether closing now could lose a release. Over TLS or a unix socket, a server that cannot send a reply discards
+    /// the requests queued next, including our release.
     pub(super) fn must_linger(&self) -> bool {
         let State::Session(session) = &self.state else { return false };
         let drops = matches!(self.location.address.endpoint, Endpoint::Unix(_))

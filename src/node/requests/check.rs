@@ -33,7 +33,7 @@ impl Request for Info {
 }
 
 /// The commands that every run needs. The rest of `TO_HOLD` is optional, because the first version's ACL did not
-/// include it. `check` tries them in order: after SET, RPUSH fails on the string and so leaves no list behind.
+/// include it. Order matters to `check`: SET makes the key a string, so RPUSH fails and leaves no list.
 pub const NEEDED: &[&str] = TO_HOLD.split_at(11).0;
 
 /// Runs `command` directly on a trial lock, because Redis 7.0 does not name a command that it denies inside a script.

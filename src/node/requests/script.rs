@@ -127,7 +127,7 @@ mod tests {
         }
     }
 
-    /// Before login, Redis rejects longer commands with "Protocol error", which hides that a login is required.
+    /// Before login, Redis answers commands of over ten words with "Protocol error". A plain acquire fits.
     #[test]
     fn the_longest_command_has_ten_words() {
         let key = Key::new(b"job".to_vec()).unwrap();

@@ -31,9 +31,9 @@ local function shown()
 end
 
 -- Tries a no-op write and returns its error, if any. This keeps a demoted master from replying "busy" or "not yours"
--- from stale data. It also protects later writes from OOM errors: this one needs no memory, and Redis lets a script
--- finish once it has written. Prefers K:wake, which is nearly always absent, because ZREM on a held lock would add to
--- Redis's error count.
+-- from stale data. It also protects later writes from OOM errors: ZREM needs no memory, and Redis lets a script finish
+-- once it has written. Prefers K:wake, which is nearly always absent, because ZREM on a held lock would add to Redis's
+-- error count.
 local function refused()
   local proof = redis.pcall('ZREM', at.w or K, token)
   return type(proof) == 'table' and proof.err and not proof.err:find('WRONGTYPE', 1, true) and proof

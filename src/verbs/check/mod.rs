@@ -119,7 +119,7 @@ fn examine(
     let waited = match life {
         Ok(waited) => waited,
         Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && !is_job_key => {
-            let text = format!("{}, which is only a test key", fault.text);
+            let text = format!("{} (of a made-up test lock)", fault.text);
             report.say(Verdict::CannotTell, "lock", text, "name the key of a job: redlock-run check KEY");
             return Err(fault);
         }
@@ -145,7 +145,7 @@ fn examine(
         server::judge(facts, report);
         others(nodes, index, facts, report);
     } else {
-        let text = "this user may not run INFO: eviction, persistence and replicas are not checked";
+        let text = "INFO failed or is denied: eviction, persistence and replicas are not checked";
         report.say(Verdict::CannotTell, "server", text, "");
     }
     server::encryption(nodes.address(index), report);
@@ -276,7 +276,7 @@ fn together(nodes: &Nodes, servers: &[Option<String>], report: &mut Report) -> b
         "",
     );
     if count.is_multiple_of(2) {
-        let text = format!("{count} nodes tolerate no more failures than {}", count - 1);
+        let text = format!("{count} nodes tolerate no more failures than {} nodes do", count - 1);
         report.say(Verdict::Warn, "majority", text, "add or remove one node");
     }
     let named_twice =

@@ -55,7 +55,7 @@ fn persistence(facts: &Facts, report: &mut Report) {
         "0" => (
             Verdict::Warn,
             "a restart forgets its locks, and a second run can start beside the first",
-            "appendonly yes in redis.conf; a restart also undoes CONFIG SET, unless CONFIG REWRITE follows",
+            "put appendonly yes in redis.conf, or run CONFIG SET appendonly yes, then CONFIG REWRITE",
         ),
         _ => (Verdict::CannotTell, "the server does not report whether it persists data", ""),
     };
