@@ -4,6 +4,7 @@
 //! Three intervals are subtracted from its end, in turn: an allowance for clock drift (giving `valid_until`), a margin
 //! for the kernel to tear down killed processes (`kill_at`), and a grace period for the job to clean up (`term_at`).
 
+use super::Backoff;
 use crate::clock::BootTime;
 use std::time::Duration;
 
@@ -81,7 +82,7 @@ impl Timing {
     /// also fail for 17 s after a planned Sentinel failover, until the old master follows the new one. A 30 s lease
     /// survives both only if it was renewed shortly before.
     pub fn with_replicas(self) -> Self {
-        Self { longest_renewal: (self.ttl / 15).max(SHORTEST_WITH_REPLICAS), ..self }
+        Self { longest_renewal: (self.ttl / 15).clamp(SHORTEST_WITH_REPLICAS, LONGEST_RENEWAL), ..self }
     }
 
     pub const fn ttl(&self) -> Duration {
@@ -126,14 +127,10 @@ impl Timing {
         self.margin() / 2
     }
 
-    /// The pause before the second retry of a renewal (the first is immediate). It doubles with each failure.
-    pub const fn first_retry(&self) -> Duration {
-        Duration::from_millis(100)
-    }
-
-    /// Longest pause after a failed renewal: 1 s, under long leases (5 minutes and more) 10 s.
-    pub fn longest_retry(&self) -> Duration {
-        if self.ttl < Duration::from_secs(300) { Duration::from_secs(1) } else { Duration::from_secs(10) }
+    /// The pauses between retries of a failed renewal.
+    pub fn retries(&self) -> Backoff {
+        let longest = if self.ttl < Duration::from_secs(300) { 1 } else { 10 };
+        Backoff::new(Duration::from_millis(100), Duration::from_secs(longest))
     }
 }
 
@@ -189,6 +186,7 @@ mod tests {
                 assert!(lease.kill_at < lease.valid_until && lease.valid_until.after(ZERO) < ttl);
                 // The tightest: 100 ms with the grace at half: (100 − 3 − 25 − 50) / 3 = 7.
                 assert!(timing.renewal() >= Duration::from_millis(7));
+                assert!(timing.with_replicas().renewal() <= timing.renewal());
             }
         }
     }

@@ -204,8 +204,7 @@ enum Extended {
 impl RenewerThread {
     /// Extends until stopped, lost, or out of time.
     fn run(mut self) {
-        let timing = self.options.timing;
-        let mut retry = Backoff::new(timing.first_retry(), timing.longest_retry());
+        let mut retry = self.options.timing.retries();
         let mut failed = 0;
         let mut lapsed = false;
         // Renew at once, because the first renewal subscribes to change notifications.
