@@ -200,3 +200,15 @@ fn a_job_with_slots_is_paused_in_all_of_them() {
         }
     }
 }
+
+#[test]
+fn a_lock_that_expires_during_the_wait_for_another_is_taken_again() {
+    let server = Server::start();
+    server.redis.send(&["SET", "b", "foreign"]);
+    let mut acquire = Run::on(&server, ["acquire", "--ttl", "3s", "-w", "60s", "a", "b"]).spawn();
+    acquire.wait_for_stderr("waiting");
+    wait_until("the first lock has expired", SOON, || !server.redis.exists("a"));
+    server.redis.send(&["DEL", "b"]);
+    acquire.finish().any_output().stderr_contains("2 locks are held").expect_status(0);
+    assert!(server.redis.exists("a") && server.redis.exists("b"));
+}

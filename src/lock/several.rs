@@ -31,7 +31,8 @@ pub fn acquire_all(
 ) -> Result<Token, (Key, NotAcquired)> {
     let ttl = options.timing.ttl();
     let wait = if let WaitLimit::Limit(wait) = options.wait_limit { wait } else { Duration::ZERO };
-    let limit = BootTime::now() + wait;
+    let began = BootTime::now();
+    let limit = began + wait;
     let first_ttl = if keys.len() > 1 { ttl.min(wait + LAST_STEPS) } else { ttl };
     let mut options = LockOptions { timing: Timing::new(first_ttl, None), ..options.clone() };
     options.holder.lasts = Some(first_ttl);
@@ -58,6 +59,7 @@ pub fn acquire_all(
     if let (Ok(()), [(_, only)]) = (&outcome, taken.as_slice()) {
         return Ok(*only);
     }
+    let may_have_expired = outcome.is_ok() && BootTime::now() >= began + first_ttl;
     let common = Token::running_out(SystemTime::now() + ttl);
     for (key, own) in &taken {
         if outcome.is_ok() {
@@ -68,6 +70,12 @@ pub fn acquire_all(
     if outcome.is_err() {
         let tokens = taken.iter().flat_map(|(key, own)| [(*key, *own), (*key, common)]);
         give_back(nodes, tokens);
+    }
+    if may_have_expired && matches!(outcome, Err((_, NotAcquired::Fault(_)))) && BootTime::now() < limit {
+        // The wait for a later lock took longer than `--ttl`. Start again with the time that is left.
+        options.timing = Timing::new(ttl, None);
+        options.wait_limit = WaitLimit::Limit(limit.after(BootTime::now()));
+        return acquire_all(nodes, keys, &options, interrupt, report);
     }
     outcome.map(|()| common)
 }
