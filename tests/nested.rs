@@ -105,6 +105,7 @@ fn killing_an_inner_run_does_not_affect_the_outer_run() {
     outer.wait_for_stdout("killed\n");
     // Longer than both leases.
     stays("held", Duration::from_secs(5), || server.redis.exists(KEY) && !outer.wrapper().is_dead());
+    assert_eq!(server.redis.get("job:last"), None, "the outer run was recorded as killed");
     outer.signal(nix::sys::signal::Signal::SIGTERM);
     outer.finish().any_output().expect_signal(nix::sys::signal::Signal::SIGTERM);
     wait_until("the killed run's lease is over", SOON, || !server.redis.exists(KEY));

@@ -47,7 +47,8 @@ else
 end
 if ARGV[3] then
   local record = ARGV[3]
-  if record == 'killed' and from then
+  -- The value describes the run with the first token, so a killed inner run stores no record.
+  if record == 'killed' and from == 1 then
     local now = redis.call('TIME')
     local head = '{"fencing":%.0f,"ended":%.0f,"killed":true'
     record = string.format(head, at.f and counted() or 0, now[1] * 1000 + math.floor(now[2] / 1000)) .. facts:sub(2)
