@@ -137,6 +137,9 @@ fn the_sentinels_have_a_password_of_their_own() {
     on(&with_password, "S3cret").stdout("ran\n").expect_status(0);
     on(&with_password, "wr0ng").stderr_contains("hint: set the password").expect_status(77);
     on(&watched.urls(), "S3cret").stderr_contains("a Sentinel's own password").expect_status(77);
+    let line = ["--key", KEY, "--sentinel", &format!("redis://:wr0ng@{MASTER}"), "true"];
+    let outcome = Run::without_url(line).env("REDLOCK_RUN_URL", with_password).finish();
+    outcome.stderr_contains("password from --sentinel").expect_status(77);
 }
 
 #[test]

@@ -101,7 +101,10 @@ fn master_named(given: &Given, sentinels: &[Address]) -> Result<(String, Address
             Address { endpoint, tls, database, credentials: Credentials::default() },
         ));
     }
-    let address = Address::parse(text).map_err(|error| wrong(&error.to_string()))?;
+    let mut address = Address::parse(text).map_err(|error| wrong(&error.to_string()))?;
+    if let Some(password) = address.credentials.password.take() {
+        address.credentials = with_password(address.credentials, password, &given.origin);
+    }
     match &address.endpoint {
         Endpoint::Tcp(name, _) => Ok((name.clone(), address)),
         _ => Err(wrong("not the name of a master")),

@@ -146,6 +146,10 @@ impl Address {
                 ("db", value) => self.database = number(value)?,
                 ("user" | "username", value) => self.credentials.user = Some(decode_text(value)?),
                 ("pass" | "password", value) => self.credentials.password = Some(decode(value)?),
+                // After a password, this may be the rest of it.
+                _ if query.contains("pass=") || query.contains("password=") => {
+                    return Err(AddressError::Parameter("…".into()));
+                }
                 (name, _) if name.chars().all(|c| c.is_ascii_alphabetic() || c == '_') => {
                     return Err(AddressError::Parameter(name.to_owned()));
                 }
@@ -294,6 +298,7 @@ mod tests {
             ("redis://h/x", AddressError::Database),
             ("redis://h?db=-1", AddressError::Database),
             ("redis://h?protocol=3", AddressError::Parameter("protocol".into())),
+            ("redis://h?password=se&cr=et", AddressError::Parameter("…".into())),
             ("redis://h#x", AddressError::Raw('#')),
             ("redis://:p#x@h", AddressError::Raw('#')),
             ("redis://:p@x@h", AddressError::Raw('@')),
