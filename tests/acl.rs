@@ -285,3 +285,33 @@ fn a_lock_acquired_despite_a_failed_login_is_released() {
         .expect_status(77);
     assert!(!server.redis.exists(KEY));
 }
+
+#[test]
+fn the_hint_for_a_key_with_a_space_works_when_pasted() {
+    let server = server_with_user("");
+    let line = ["--user", "jobs", "--key", "my job", "true"];
+    let run = || Run::on(&server, line).env("REDLOCK_RUN_PASSWORD", PASSWORD).finish();
+    paste_the_hint(&server, &denied(&server, run()));
+    run().expect_status(0);
+}
+
+#[test]
+fn status_needs_no_access_to_slots_that_a_lock_does_not_have() {
+    let server = server_with_user("~idle ~idle:last ~job* +@all");
+    sh(&server, &[], "exit 3").finish().expect_status(3);
+    let status = Run::on(&server, ["status", "--user", "jobs", "idle", KEY]);
+    let outcome = status.env("REDLOCK_RUN_PASSWORD", PASSWORD).finish();
+    outcome.stdout_contains("idle\tfree\t-\njob\tfree\texit 3").expect_status(1);
+}
+
+#[test]
+fn denied_side_keys_are_left_out_while_one_of_three_nodes_is_down() {
+    for rights in ["~job ~job:fence", "~job ~job:fence ~job:wake ~job:last ~job:tick"] {
+        let mut servers = [(); 3].map(|()| server_with_user(&format!("{rights} +@all")));
+        servers[2].kill();
+        let urls = servers.each_ref().map(Server::url).join(" ");
+        let run = as_user(&servers[0], &["-w", "5s"], "echo ran").env("REDLOCK_RUN_URL", urls);
+        run.finish().stdout("ran\n").expect_status(0);
+        assert!(!servers[0].redis.exists(KEY), "{rights}");
+    }
+}

@@ -180,3 +180,11 @@ fn metrics_are_valid_prometheus_text_for_any_key() {
         assert!(output.status.success() && output.stderr.is_empty(), "{output:?}\n{text}");
     }
 }
+
+#[test]
+fn a_key_without_runs_is_reported_beside_a_pattern() {
+    let server = Server::start();
+    sh(&server, &[], "true").finish().expect_status(0);
+    status(&server, &["--failed", "j*", KEY]).expect_status(0);
+    status(&server, &["--failed", "j*", "backup"]).stdout("backup: no run is known\n").expect_status(1);
+}

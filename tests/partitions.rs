@@ -207,3 +207,16 @@ fn a_job_survives_a_planned_failover_to_the_only_replica() {
         stays("the job keeps running", Duration::from_secs(40), || holder.status().is_none());
     });
 }
+
+#[test]
+fn check_warns_of_an_unencrypted_master_on_another_host() {
+    if !network::possible("check_warns_of_an_unencrypted_master_on_another_host") {
+        return;
+    }
+    let setup = SentinelNetwork::start(2);
+    // Unlike `check`, a run waits until the new replica confirms writes.
+    setup.run(1, lease(), "true").finish().any_output().expect_status(0);
+    let line = ["check", "--sentinel", MASTER, "--url", &setup.network.address(1)];
+    let mut check = setup.network.on(1, || Run::without_url(line).spawn());
+    check.finish().stdout_contains("travel in the clear").expect_status(1);
+}

@@ -24,10 +24,9 @@ pub fn inspect(
     // The user may lack write permission, access to `K:last`, or both.
     for (reads_only, wants_last) in [(true, true), (false, false), (true, false)] {
         nodes.read_only(reads_only);
-        if !wants_last {
-            nodes.without(&[SideKey::Last]);
-        }
-        let found = inspect_once(nodes, key, side_keys, limit, interrupt)?;
+        let mut side_keys = side_keys.to_vec();
+        side_keys.retain(|side_key| wants_last || *side_key != SideKey::Last);
+        let found = inspect_once(nodes, key, &side_keys, limit, interrupt)?;
         if found.is_ok() {
             return Ok(found);
         }
@@ -76,9 +75,7 @@ pub fn list(
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<BTreeSet<Key>, Fault>, Interrupted> {
     let (mut locks, mut faults) = (BTreeSet::new(), Vec::new());
-    if nodes.count() > 1 {
-        nodes.unite(interrupt)?;
-    }
+    nodes.unite(interrupt)?;
     for index in 0..nodes.count() {
         match list_one(nodes, index, pattern, interrupt)? {
             Ok(found) => locks.extend(found),

@@ -232,6 +232,9 @@ impl Nodes {
     /// assigned to the cluster that lists its address.
     pub fn unite(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
         self.united = true;
+        if self.nodes.len() == 1 {
+            return Ok(());
+        }
         let until = BootTime::now() + MEMBERS_TIMEOUT;
         let mut round = self.begin(Members, until);
         self.finish(&mut round, until, interrupt, |_| false)?;
@@ -303,9 +306,12 @@ impl Nodes {
         let mut left_out = false;
         for side_key in [None].into_iter().chain(SideKey::ALL.map(Some)) {
             let answers = self.ask(may_use(key, side_key), BootTime::NEVER, interrupt)?;
+            let is_down = |answer: &&Result<_, Fault>| matches!(answer, Err(f) if f.kind.is_temporary());
+            let has_majority = 2 * answers.iter().flatten().filter(is_down).count() < answers.len();
             for (node, answer) in self.nodes.iter_mut().zip(answers) {
                 let Some(Err(fault)) = answer else { continue };
                 match side_key {
+                    _ if fault.kind.is_temporary() && has_majority => {}
                     Some(side_key) if !node.names.has(side_key) => {}
                     Some(SideKey::Fence) if fault.kind == FaultKind::Denied(Denied::Key) => {
                         let text = format!("{} (the counter of fencing tokens for {key})", fault.text);

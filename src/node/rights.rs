@@ -72,12 +72,13 @@ pub(super) fn acl_line(node: &Connection, key: &Key, commands: &[&str]) -> Strin
     words.join(" ")
 }
 
-/// An ACL pattern that matches only this key.
+/// An ACL pattern for this key. A space becomes `?`, since Redis refuses patterns with spaces.
 fn glob_escape(key: &[u8]) -> String {
     let mut pattern = String::new();
     for byte in key {
         match byte {
             b'*' | b'?' | b'[' | b']' | b'\\' => pattern.extend(['\\', char::from(*byte)]),
+            b' ' => pattern.push('?'),
             0x21..=0x7e => pattern.push(char::from(*byte)),
             // redis-cli understands \xHH inside double quotes.
             other => drop(write!(pattern, "\u{0}x{other:02x}")),
@@ -104,7 +105,7 @@ mod tests {
         for (key, pasted) in [
             (&b"job"[..], "~job"),
             (b"job[1]", r#""~job\\[1\\]""#),
-            (b"a b*", r#""~a\x20b\\*""#),
+            (b"a b*", r#""~a?b\\*""#),
             (b"q\"\n", r#""~q\"\x0a""#),
         ] {
             assert_eq!(quote_word(&format!("~{}", glob_escape(key))), pasted);

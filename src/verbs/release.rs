@@ -9,7 +9,7 @@ use crate::exit_status::{Ending, ExitStatus, usage};
 use crate::lease::{Key, Token, Votes};
 use crate::lock::{Released, inspect, release as give_back};
 use crate::messages;
-use crate::node::{Fault, Force, Nodes, pause_for};
+use crate::node::{Fault, Nodes, delete_lock, pause_for};
 use crate::stderr::{flush, say};
 use anyhow::{Context, Result};
 use std::io::{BufRead, IsTerminal};
@@ -25,7 +25,7 @@ pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
     let only = names.only().ok_or_else(|| usage("--force releases one lock at a time, by its exact name"));
     let (mut nodes, default_url) = config::nodes(&args.server)?;
     let mut signals = UntilSignal::new()?;
-    if nodes.count() > 1 && nodes.unite(&mut signals).is_err() {
+    if nodes.unite(&mut signals).is_err() {
         return Ok(signals.ending());
     }
     match token {
@@ -117,7 +117,7 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
         say("nothing was changed");
         return Ok(ending);
     }
-    let Ok(answers) = nodes.ask(Force { key, value: &found.busy.value }, BootTime::NEVER, signals) else {
+    let Ok(answers) = nodes.ask(delete_lock(key, &found.busy.value), BootTime::NEVER, signals) else {
         return Ok(signals.ending());
     };
     let replies: Vec<bool> = answers.iter().flatten().flatten().map(|answer| answer.reply).collect();

@@ -14,7 +14,7 @@ use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{Backoff, Holder, Key, SideKey, Token, Votes, holders_token};
 use crate::lock::inspect;
 use crate::messages;
-use crate::node::{Fault, Interrupted, KeyState, Nodes, Stop, pause};
+use crate::node::{Fault, Interrupted, KeyState, Nodes, pause, request_stop};
 use crate::stderr::say;
 use anyhow::Result;
 use std::time::Duration;
@@ -73,9 +73,7 @@ fn inspect_lock(
     key: &Key,
     signals: &mut UntilSignal,
 ) -> Result<Result<KeyState, Fault>, Interrupted> {
-    if nodes.count() > 1 {
-        nodes.unite(signals)?;
-    }
+    nodes.unite(signals)?;
     inspect(nodes, key, &[SideKey::Last], BootTime::NEVER, signals)
 }
 
@@ -129,7 +127,7 @@ fn wait_for_end(
         (BootTime::now(), Backoff::new(Duration::from_millis(50), Duration::from_secs(1)));
     let (mut asked, mut hinted, mut answered) = (false, false, began);
     loop {
-        let answers = nodes.ask(Stop { key, token }, BootTime::NEVER, signals)?;
+        let answers = nodes.ask(request_stop(key, token), BootTime::NEVER, signals)?;
         let (mut running, mut ended, mut faults) = (0, 0, Vec::new());
         for answer in answers.into_iter().flatten() {
             match answer {

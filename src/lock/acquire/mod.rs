@@ -301,7 +301,8 @@ impl<'a> Acquisition<'a> {
         interrupt: &mut dyn Interrupt,
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<(), NotAcquired> {
-        if fault.kind == FaultKind::Denied(Denied::Key) && !self.may_hold {
+        if fault.kind == FaultKind::Denied(Denied::Key) {
+            self.undo(self.started, interrupt)?;
             let left_out = self.nodes.leave_out_refused(self.key(), interrupt)?;
             let refused = |side_key| !self.nodes.may_use(side_key);
             let needed = self.options.once_per.is_some() && refused(SideKey::Tick)

@@ -20,7 +20,7 @@ pub use check::{Facts, Info, NEEDED, erase, run_alone};
 pub use hold::{Acquire, Extend, FinishedTick, Grant, Ownership, Release, Repair, Repaired, RunRecords};
 pub(in crate::node) use inspect::may_use;
 pub use inspect::{Busy, Inspect, KeyState, Members, Scan};
-pub use intervene::{Force, Stop};
+pub use intervene::{delete_lock, request_stop};
 pub use script::KeyNames;
 pub use wait::{AwaitRelease, Woken, pass_on, put_back};
 
@@ -57,21 +57,21 @@ pub trait Request {
     }
 }
 
-/// A request whose reply is ignored unless it is an error.
+/// A request whose result is true if Redis replies 1.
 pub struct Order<'a> {
     key: &'a Key,
     pack: Box<dyn Fn(&KeyNames) -> Cmd + 'a>,
 }
 
 impl Request for Order<'_> {
-    type Reply = ();
+    type Reply = bool;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         (self.pack)(names)
     }
 
-    fn read(&self, _: Value) -> Result<(), Fault> {
-        Ok(())
+    fn read(&self, reply: Value) -> Result<bool, Fault> {
+        Ok(reply == Value::Int(1))
     }
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {

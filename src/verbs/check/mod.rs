@@ -74,10 +74,8 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
             hint,
         );
     }
-    if nodes.count() > 1 {
-        // Treat all addresses of one cluster as a single node, as a run does.
-        nodes.unite(&mut Never).expect("not interruptible");
-    }
+    // Treat all addresses of one cluster as a single node, as a run does.
+    nodes.unite(&mut Never).expect("not interruptible");
     let (mut faults, mut servers) = (Vec::new(), Vec::new());
     for index in 0..nodes.count() {
         report.node = nodes.address(index).to_string();
@@ -148,7 +146,7 @@ fn examine(
         let text = "INFO failed or is denied: eviction, persistence and replicas are not checked";
         report.say(Verdict::CannotTell, "server", text, "");
     }
-    server::encryption(nodes.address(index), report);
+    server::encryption(nodes, index, report);
     Ok(facts.unwrap_or_default())
 }
 
@@ -239,7 +237,7 @@ fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(
     });
     let outcome = each_right(nodes, index, &scratch, outcome);
     let erased = ask(nodes, index, erase(&scratch));
-    outcome.and(erased).map(|()| waited)
+    outcome.and(erased).map(|_| waited)
 }
 
 /// Tries each required Redis command separately, so that the error names the denied one, even if runs rarely use it.

@@ -3,7 +3,7 @@
 use super::{Report, Verdict};
 use crate::duration::show;
 use crate::escape::escape;
-use crate::node::{Address, Endpoint, Facts};
+use crate::node::{Address, Endpoint, Facts, Nodes};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
@@ -107,9 +107,14 @@ fn clock(facts: &Facts, report: &mut Report) {
     }
 }
 
-pub(super) fn encryption(address: &Address, report: &mut Report) {
-    let Endpoint::Tcp(host, _) = &address.endpoint else { return };
-    let is_here = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+pub(super) fn encryption(nodes: &Nodes, index: usize, report: &mut Report) {
+    let address = nodes.address(index);
+    let is_here = match &address.endpoint {
+        Endpoint::Tcp(host, _) => {
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        }
+        _ => nodes.at_each_address(index).iter().all(|(ip, _)| ip.is_loopback()),
+    };
     if !address.tls && !is_here {
         let text = "passwords and locks travel in the clear";
         report.say(Verdict::Warn, "encryption", text, "use rediss:// if the server supports TLS");

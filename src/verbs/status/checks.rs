@@ -19,11 +19,11 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    /// Returns a line for each lock that fails a check. If the user named the locks, one without records fails too.
-    pub(super) fn report(&self, locks: &[Lock], is_named: bool) -> String {
+    /// Returns a line for each lock that fails a check. A named lock without records fails too.
+    pub(super) fn report(&self, locks: &[Lock]) -> String {
         let mut report = String::new();
         for lock in locks {
-            let reasons = self.reasons(lock, is_named, SystemTime::now());
+            let reasons = self.reasons(lock, lock.is_named, SystemTime::now());
             if !reasons.is_empty() {
                 let runs = lock.slots.iter().filter_map(running);
                 let reasons: Vec<_> = reasons.into_iter().chain(runs).collect();

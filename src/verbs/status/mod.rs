@@ -71,7 +71,7 @@ impl View {
             Self::History if as_json => locks.iter().map(Lock::history).collect::<serde_json::Result<_>>()?,
             Self::History => table::history(locks),
             Self::Metrics => metrics::text(states()),
-            Self::Checks(checks) => checks.report(locks, is_named),
+            Self::Checks(checks) => checks.report(locks),
         };
         let status = match self {
             Self::Locks if is_any(Standing::NotALock) => ExitStatus::NotALock,

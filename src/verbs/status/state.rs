@@ -13,6 +13,8 @@ use std::time::SystemTime;
 pub(super) struct Lock {
     pub(super) key: Key,
     pub(super) slots: Vec<State>,
+    /// The user gave this exact key, and so expects the lock to have runs.
+    pub(super) is_named: bool,
 }
 
 /// The state of one slot. A lock without `--slots` has exactly one.

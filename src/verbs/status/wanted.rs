@@ -50,32 +50,37 @@ impl Wanted {
         self
     }
 
-    /// Whether the user gave exact keys, and so expects these locks to have runs.
+    /// Whether the user gave only exact keys.
     pub(super) const fn is_named(&self) -> bool {
         matches!(self, Self::Keys(..))
     }
 
     /// Reads the locks and their `side_keys`.
     pub(super) fn find(&self, nodes: &mut Nodes, side_keys: &[SideKey]) -> Result<Vec<Lock>, Fault> {
-        match self {
+        let patterns = match self {
             Self::Keys(keys, given) => {
-                let mut inspect_slot = |key: &Key| inspect_slot(nodes, key, side_keys);
-                let lock =
-                    |key: &Key| Ok(Lock { slots: slots(key, *given, &mut inspect_slot)?, key: key.clone() });
-                keys.iter().map(lock).collect()
+                return keys.iter().map(|key| named(nodes, key, *given, side_keys)).collect();
             }
-            Self::Patterns(patterns, _) => {
-                let mut found = BTreeSet::new();
-                for pattern in patterns {
-                    found.extend(list(nodes, pattern, &mut Never).expect("not interruptible")?);
-                }
-                let mut locks: BTreeMap<Key, Vec<State>> = BTreeMap::new();
-                for key in found {
-                    locks.entry(key.without_slot()).or_default().push(inspect_slot(nodes, &key, side_keys)?);
-                }
-                Ok(locks.into_iter().map(|(key, slots)| Lock { key, slots }).collect())
-            }
+            Self::Patterns(patterns, _) => patterns,
+        };
+        let mut found = BTreeSet::new();
+        for pattern in patterns {
+            found.extend(list(nodes, pattern, &mut Never).expect("not interruptible")?);
         }
+        let mut locks = BTreeMap::new();
+        for key in found {
+            let empty = Lock { key: key.without_slot(), slots: Vec::new(), is_named: false };
+            locks
+                .entry(key.without_slot())
+                .or_insert(empty)
+                .slots
+                .push(inspect_slot(nodes, &key, side_keys)?);
+        }
+        let exact = patterns.iter().filter(|name| !name.iter().any(|byte| b"*?[\\".contains(byte)));
+        for key in exact.filter_map(|name| Key::new(name.clone()).ok()) {
+            locks.insert(key.clone(), named(nodes, &key, None, side_keys)?);
+        }
+        Ok(locks.into_values().collect())
     }
 }
 
@@ -86,24 +91,24 @@ fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<S
 
 /// Reads the `given` number of slots, or else the number that a run recorded. Older releases record none: then the
 /// result ends at the last slot that has a holder or a record.
-fn slots(
-    key: &Key,
-    given: Option<u32>,
-    inspect_slot: &mut dyn FnMut(&Key) -> Result<State, Fault>,
-) -> Result<Vec<State>, Fault> {
-    let mut slots = vec![inspect_slot(key)?];
+fn named(nodes: &mut Nodes, key: &Key, given: Option<u32>, side_keys: &[SideKey]) -> Result<Lock, Fault> {
+    let mut slots = vec![inspect_slot(nodes, key, side_keys)?];
     let is_unused = slots[0].state == Standing::Free && !slots[0].is_known();
     let is_a_slot = key.without_slot() != *key;
     let mut count = given.or_else(|| if is_a_slot { Some(1) } else { slots[0].slots() });
     let mut number = 1;
     while number < count.unwrap_or(if is_unused { LIKELY_SLOTS } else { 1 }) {
         number += 1;
-        let slot = inspect_slot(&key.slot(number))?;
+        let slot = match inspect_slot(nodes, &key.slot(number), side_keys) {
+            // This user may not use slots.
+            Err(fault) if count.is_none() && !fault.kind.is_temporary() => break,
+            slot => slot?,
+        };
         count = count.or_else(|| slot.slots());
         slots.push(slot);
     }
     while count.is_none() && slots.len() > 1 && slots.last().is_some_and(|slot| !slot.is_known()) {
         slots.pop();
     }
-    Ok(slots)
+    Ok(Lock { key: key.clone(), slots, is_named: true })
 }
