@@ -132,7 +132,7 @@ pub fn tick_is_done(
     let ago = Duration::from_millis(requested_at.saturating_sub(tick_record.tick.requested_at));
     let program = quote(tick_record.holder.job());
     let holder = escape(tick_record.holder.holder.as_bytes());
-    // Hosts may be some time apart. A larger gap is reported, because a clock may be wrong.
+    // Report a gap that exceeds both the allowed clock difference and a quarter of the period: a clock may be wrong.
     (verbose || ago > period.apart().max(period.length() / 4)).then(|| {
         format!("{program} was run by {holder} {} ago, which counts for this tick; nothing to do", show(ago))
     })

@@ -45,7 +45,7 @@ pub(super) enum MustEnd {
     Leader = 0,
     /// Also its process group: the job was asked to end, or the leader was killed.
     Group = 1,
-    /// Every process of the job: the lease is over.
+    /// Every process of the job: the lease is ending, the lock is lost, or the wrapper or the guard has died.
     Tree = 2,
 }
 

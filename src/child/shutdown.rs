@@ -285,7 +285,7 @@ impl Drop for Shutdown {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rest {
     MayLive,
-    /// The group must end, and has already been signalled.
+    /// The group must end. We send no signal, because it has probably received one already.
     MustEnd,
     /// It must end, too, and gets this signal.
     Gets(i32),

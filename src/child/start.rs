@@ -97,8 +97,8 @@ impl Prepared {
     }
 }
 
-/// If the job was never started, ends and reaps the guard. Otherwise init would have to reap it, and a container's init
-/// might never do so.
+/// If the job was never started, ends and reaps the guard. A guard that we left behind would become a child of init,
+/// and a container's init might never reap it.
 impl Drop for Prepared {
     fn drop(&mut self) {
         if let Some(guard) = self.guard.take() {

@@ -39,8 +39,8 @@ impl Terminal {
 }
 
 /// Whether the wrapper's `group` is orphaned, so that no shell could resume it: we have no ancestor in the same session
-/// but in another group. Unlike the kernel, we ignore the group's other members: if one of them keeps it from being
-/// orphaned, it does so whichever session the guard is in.
+/// but in another group. Unlike the kernel, we check only our own ancestors, not the parents of the group's other
+/// members.
 pub(super) fn group_is_orphaned(group: Pid) -> bool {
     let session = getsid(None);
     // The group's leader started the session, so all ancestors are outside of it: cron, ssh, systemd and CI do that.

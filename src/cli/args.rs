@@ -80,11 +80,11 @@ pub struct RunArgs {
     #[arg(long, value_name = "ACTION", value_parser = ["stop", "warn"], hide_possible_values = true)]
     pub on_lost: Option<String>,
 
-    /// Delay from TERM to KILL [default: 10s]
+    /// Delay before KILL [default: up to 5s on a lost lock, 10s for leftover processes]
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "Time between TERM and KILL when the lock is lost, at most half of the TTL; 0 sends both together [default: min(5s, TTL/4)]. Also the time that the processes of a terminated command may outlive it [default: 10s]. The command itself gets no KILL after a forwarded signal or redlock-run stop"
+        long_help = "Time between TERM and KILL when the lock is lost, at most half of the TTL; 0 sends both together [default: min(5s, TTL/4)]. When the command was asked to stop and has ended, its remaining processes get KILL after this time [default: 10s]. The command itself gets no KILL after a forwarded signal or redlock-run stop"
     )]
     pub kill_after: Option<OsString>,
 

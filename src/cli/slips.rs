@@ -1,5 +1,5 @@
 //! Handles common mistakes on the command line. An ambiguous line is never run: it is rejected with a hint that shows
-//! the correct form. Messages do not repeat option values, which may be passwords.
+//! the correct form. Messages do not repeat the values of unknown options, which may be passwords.
 
 use super::args::RunArgs;
 use super::is_verb;

@@ -52,7 +52,7 @@ pub struct RunConfig {
     pub conflict: u8,
     /// False with `--on-lost warn`.
     pub stops_on_loss: bool,
-    /// How long the remaining processes of a stopped job may run before they get KILL.
+    /// How long the job's remaining processes may run after a signal has ended its first process, before they get KILL.
     pub kill_after: Duration,
     /// The signal that asks the job to end; TERM by default.
     pub signal: i32,

@@ -110,7 +110,8 @@ impl Holder {
         self.launches.as_ref().unwrap_or(&self.program).as_bytes()
     }
 
-    /// Compares `launches` only if both have it, since older versions do not store it.
+    /// Compares `launches` if both holders have it, and otherwise `program`, since older versions do not store
+    /// `launches`.
     pub fn runs_same_program(&self, other: &Self) -> bool {
         let launched = self.launches.as_ref().zip(other.launches.as_ref());
         launched.map_or(self.program == other.program, |(ours, theirs)| ours == theirs)

@@ -70,7 +70,7 @@ impl SideKey {
     /// All side keys.
     pub const ALL: [Self; 6] = [Self::Wake, Self::Fence, Self::Last, Self::Tick, Self::Newest, Self::Runs];
 
-    /// The letter that identifies this side key to a script: the first of its name.
+    /// Scripts identify a side key by the letter after the colon of its suffix, such as `w` for `:wake`.
     pub const fn letter(self) -> u8 {
         self.suffix().as_bytes()[1]
     }

@@ -78,9 +78,9 @@ impl Schedule {
         (tick, schedule)
     }
 
-    /// When the next tick begins, judging by pauses that began or ended twice at the same point of a day or an hour. A
-    /// line such as `0 8,12,18 * * *` has uneven gaps, so without this a late run could cause the next tick to be
-    /// skipped.
+    /// Predicts when the next tick begins from the times of day (or minutes of the hour) at which at least two pauses
+    /// began or ended. A line such as `0 8,12,18 * * *` has uneven gaps, so without this a late run could cause the
+    /// next tick to be skipped.
     fn next_usual_tick(&self, period: Period, requested_at: u64) -> Option<u64> {
         let cycle = [HOUR, DAY].into_iter().find(|cycle| period.length().as_secs() < *cycle)? * 1000;
         let apart = millis(period.apart());

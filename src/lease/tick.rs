@@ -16,10 +16,11 @@ use std::time::Duration;
 /// covers daylight saving time, which moves a tick by an hour.
 const APART: (u32, Duration, Duration) = (4, Duration::from_secs(30), Duration::from_secs(90 * 60));
 
-/// Two runs *fit* if they are whole periods apart, give or take `period / FITS`. Both use a period of at most a day.
+/// Two runs *fit* if they are whole periods apart, give or take `period / FITS`. For this test, a period longer than a
+/// day counts as one day.
 const FITS: u64 = 64;
 
-/// The cap in [`FITS`]: even a weekly line has a fixed time of day.
+/// The longest period used to test whether two runs fit, since even a weekly crontab line runs at a fixed time of day.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Minimum TTL of a tick record, so that a weekday schedule is not forgotten over a holiday.

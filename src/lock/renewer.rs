@@ -207,7 +207,7 @@ impl RenewerThread {
         let mut retry = self.options.timing.retries();
         let mut failed = 0;
         let mut lapsed = false;
-        // Renew at once, because the first renewal subscribes to change notifications.
+        // Renew now, although no renewal is due yet, because renewing also subscribes to change notifications.
         let mut next = BootTime::now();
         let (mut notified, mut listeners) = (false, Vec::new());
         // Rate-limits needless checks, caused by a proxy that disconnects after each reply or by a run that shares the

@@ -63,7 +63,7 @@ pub enum AddressError {
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Form => "neither redis://, unix:// or host:port, nor a path that begins with / or .",
+            Self::Form => "expected a redis://, rediss:// or unix:// URL, host:port, or a path that begins with '/' or '.'",
             Self::Raw(c) => return write!(f, "a raw '{c}' where a URL cannot have one"),
             Self::Host => "the host is missing or cannot be read",
             Self::Port => "the port is not a number from 1 to 65535",

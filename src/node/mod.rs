@@ -16,8 +16,8 @@
 //!
 //! The `redis` crate packs commands and parses replies; the sockets are ours. The crate's own connection has a timeout
 //! for each system call, but none for a whole reply: a server that sends single bytes now and then, or announces a huge
-//! reply, would block us for ever. Here only `nodes` waits, each step has a deadline, and each wait can be interrupted
-//! (by a signal while we wait for the lock, by the end of the job while we renew it).
+//! reply, would block us for ever. Here only `nodes` waits for replies, each step has a deadline, and a signal or the
+//! end of the job can interrupt the wait.
 
 mod address;
 mod cluster;

@@ -39,8 +39,8 @@ impl Sentinels {
     }
 
     /// Counts the replicas. A replica is exempt from confirming locks if most Sentinels would not promote it and the
-    /// Sentinels can reach the master. If they cannot, they may be cut off from master and replicas alike, and may yet
-    /// promote a replica that seems down.
+    /// Sentinels can reach the master. Sentinels that cannot reach the master may be cut off themselves, so a replica
+    /// that seems down to them may be healthy and be promoted once they reconnect.
     fn replicas(&self, nodes: &mut Nodes) -> Result<Replicas, Fault> {
         let replicas = ask(nodes, &["REPLICAS", &self.master], parse, count_replicas)?;
         let is_reachable = |reply| Ok(silence(&parse(reply)?) <= SILENT_MASTER);
@@ -93,7 +93,7 @@ fn replies<T>(answers: &Answers<T>) -> impl Iterator<Item = &T> {
 /// | the replica | must confirm a lock |
 /// |---|---|
 /// | was silent for too long, or has priority 0, so that no Sentinel would promote it | no |
-/// | was the master before, and does not follow the new one yet: Sentinels prefer any other | if it is the only one, or the Sentinels cannot be asked |
+/// | was the master before, and does not follow the new one yet: Sentinels prefer any other | only if no other replica can be promoted, or the Sentinels are unreachable |
 /// | anything else | yes |
 fn count_replicas(answers: &Answers<Vec<Facts>>) -> Option<Replicas> {
     let cannot_be_promoted = |replica: &Facts| {

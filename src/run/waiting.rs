@@ -186,7 +186,7 @@ impl<'a> Waiting<'a> {
             say(&format!("lock {key} is held by pid {pid}, which started this command\n{hint}"));
             return ExitStatus::Config.into();
         }
-        // With --once-per, all hosts but one get here at each tick.
+        // With --once-per, a busy lock is no error: another host is running the job.
         let silent =
             config.conflict == 0 || config.options.once_per.is_some() && !std::io::stderr().is_terminal();
         if config.verbosity == Verbosity::Verbose || config.verbosity == Verbosity::Normal && !silent {

@@ -9,7 +9,7 @@ pub(super) struct Attempt<'a> {
     pub(super) value: &'a LockValue,
     /// Earlier attempts whose undo was not confirmed. Some nodes may still store their values.
     pub(super) unconfirmed: &'a [LockValue],
-    /// No outer run is known to hold the lock, so it may be taken.
+    /// The attempt may take a free lock. If false, it may only join an outer run.
     pub(super) may_take: bool,
     pub(super) outer_runs: &'a OuterRuns,
     /// For messages.
@@ -24,8 +24,8 @@ pub(super) enum Verdict {
     Busy(Busy, usize),
     /// No outer run holds the lock, so the next attempt may take it.
     NotJoined,
-    /// No run has a majority: several tried at once, or one is releasing. Includes one of the holders if too many nodes
-    /// are taken for us to win.
+    /// The replies show no majority: several runs tried at once, one is releasing, or some of the holder's nodes did
+    /// not reply. Includes one of the holders if too many nodes are taken for us to win.
     Split(Option<Busy>),
     /// An earlier attempt of ours, at this index in `unconfirmed`, still holds some nodes.
     HeldByUs(usize),

@@ -25,7 +25,7 @@ pub(super) struct Connecting {
     until: BootTime,
     /// When the next address is tried: one that never answers must leave time for the others.
     turn_ends: BootTime,
-    /// After [`FULL_QUEUE`]: when to try again.
+    /// When to retry a unix socket whose backlog was full.
     again_at: BootTime,
     /// The error of the first address. We report this one, because the system may be unable to use the later addresses
     /// at all.

@@ -79,7 +79,8 @@ pub(super) struct Connection {
     state: State,
     /// The request that is sent as soon as the connection is ready.
     outgoing: Option<Outgoing>,
-    /// Releases that timed out before there was a connection. They are sent before the next request.
+    /// These releases were still waiting for the connection when a later request replaced them. They are sent before
+    /// the next request.
     unsent: Vec<Vec<u8>>,
     /// Abandoned connections whose pending requests may still set the key.
     given_up: Vec<Stream>,

@@ -100,8 +100,8 @@ impl Session {
         self.pending.iter().any(|pending| matches!(pending, Pending::Request { sets: true, .. }))
     }
 
-    /// Whether a request that sets the key must wait for earlier replies. A server that resumes after our exit reads
-    /// only 16 KiB of our queue (three scripts), which must include the release.
+    /// Whether a request that sets the key must wait for earlier replies. If a hung server resumes after we exit, it
+    /// reads only the first 16 KiB (three scripts) of our unanswered requests, so the release must be among them.
     pub(super) fn has_backlog(&self) -> bool {
         self.pending.iter().filter(|pending| matches!(pending, Pending::Request { .. })).count() > 1
     }

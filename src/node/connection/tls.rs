@@ -161,7 +161,7 @@ fn fault_of_handshake(error: &Error) -> Fault {
         }
         Error::InvalidCertificate(_) => (
             format!("its certificate cannot be used ({error})"),
-            "make it again as version 3, with a subjectAltName",
+            "give the server a new X.509 v3 certificate with a subjectAltName",
         ),
         Error::AlertReceived(Alert::CertificateRequired | Alert::HandshakeFailure) => (
             "the server requires a client certificate".to_owned(),

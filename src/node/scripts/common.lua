@@ -8,8 +8,8 @@ local token, around = ARGV[1]:match('(%S+)(.*)')
 local at = {}
 for i = 1, #ARGV[2] do at[ARGV[2]:sub(i, i)] = KEYS[i + 1] end
 
--- Stores `text`, from which the pattern `head` captures a number, unless the key holds a larger number or another
--- application's data.
+-- Stores `text` at `name`, unless that key holds another application's data or a newer record. The pattern `head`
+-- captures the number by which records are compared.
 local function store(name, head, text, life)
   local kind = redis.call('TYPE', name).ok
   local old = kind == 'string' and redis.call('GETRANGE', name, 0, 63) or ''

@@ -47,7 +47,7 @@ else
 end
 if ARGV[3] then
   local record = ARGV[3]
-  -- The value describes the run with the first token, so a killed inner run stores no record.
+  -- The value describes the outermost run, so a killed run stores a record only if its token comes first.
   if record == 'killed' and from == 1 then
     local now = redis.call('TIME')
     local head = '{"fencing":%.0f,"ended":%.0f,"killed":true'

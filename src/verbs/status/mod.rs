@@ -109,7 +109,7 @@ pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     }
 }
 
-/// Catches ^C, TERM and HUP, so that `--watch` finishes its current refresh and exits with the status of that refresh.
+/// Catches ^C, so that `--watch` finishes its current refresh and exits with the status of that refresh.
 fn until_interrupted() -> Result<Receiver<()>> {
     let (sender, receiver) = sync_channel(1);
     ctrlc::set_handler(move || {

@@ -15,7 +15,8 @@ use std::os::unix::ffi::OsStrExt;
 pub(super) enum Wanted {
     /// Exact keys and the value of `--slots`. Without `--slots`, each lock's recorded slot count is used.
     Keys(Vec<Key>, Option<u32>),
-    /// All locks that match one of these patterns. `--slots` applies only if a pattern turns out to be a key.
+    /// All locks that match one of these patterns. The value of `--slots` is used only if [`Self::resolve`] converts
+    /// this to [`Self::Keys`].
     Patterns(Vec<Vec<u8>>, Option<u32>),
 }
 
@@ -35,7 +36,8 @@ impl Wanted {
         Ok(Self::Keys(keys.collect::<Result<_, _>>()?, slots))
     }
 
-    /// A lock's name may contain `?`, so a single such name counts as a pattern only if it matches a different lock.
+    /// If the only argument contains `?` but no `*`, treats it as an exact key, unless it matches a lock with another
+    /// name.
     pub(super) fn resolve(self, nodes: &mut Nodes) -> Self {
         if let Self::Patterns(patterns, slots) = &self
             && let [name] = patterns.as_slice()
