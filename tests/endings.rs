@@ -321,3 +321,19 @@ fn unkillable_leftovers_are_reported_and_the_lock_is_not_released() {
     let outcome = run.finish();
     outcome.check(outcome.code() != Some(0), "a failure status");
 }
+
+/// timeout(1) creates a process group, which the forwarded signal does not reach.
+#[test]
+fn a_command_under_timeout_ends_before_the_lock_is_released() {
+    for (on_term, cleans_up) in [("trap \"\" TERM; sleep 0.3; echo >clean; exit", true), ("", false)] {
+        let (server, dir) = (Server::start(), JobDir::new());
+        dir.script("job", &format!("trap '{on_term}' TERM; echo $$; while :; do sleep 0.02; done"));
+        let script = "timeout 1h sh job || exit 75";
+        let mut run = sh(&server, &["--kill-after", "3s"], script).in_dir(dir.path()).spawn();
+        let job = run.job();
+        run.signal(SIGTERM);
+        assert_held_until_dead(&server, &[job]);
+        run.finish().any_output().expect_signal(SIGTERM);
+        assert_eq!(dir.has("clean"), cleans_up);
+    }
+}

@@ -24,7 +24,7 @@ fn systemd_pid_variables_are_rewritten_to_the_jobs_pid() {
 #[test]
 fn other_pids_and_unrelated_variables_are_unchanged() {
     let server = Server::start();
-    let variables = "LISTEN_PID=1 LISTEN_PIDFDID=77 SSH_AGENT_PID=4711 PORT=$$ SHOULD=$$";
-    let command = "echo $LISTEN_PID $LISTEN_PIDFDID $SSH_AGENT_PID $((PORT - SHOULD)) $((PORT == $$))";
+    let variables = "LISTEN_PID=1 LISTEN_PIDFDID=77 SSH_AGENT_PID=4711 APPID=$$ SHOULD=$$";
+    let command = "echo $LISTEN_PID $LISTEN_PIDFDID $SSH_AGENT_PID $((APPID - SHOULD)) $((APPID == $$))";
     started_with(&server, variables, "", command).finish().stdout("1 77 4711 0 0\n").expect_status(0);
 }

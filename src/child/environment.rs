@@ -26,13 +26,15 @@ pub(super) struct Environment {
 }
 
 impl Environment {
-    /// Copies the caller's environment. A variable `…PID` whose value is `our_pid` will get the job's pid instead: a
+    /// Copies the caller's environment. A variable `…_PID` whose value is `our_pid` will get the job's pid instead: a
     /// service manager uses these to name the process that takes its sockets (`LISTEN_PID`) or sends keep-alives
     /// (`WATCHDOG_PID`).
     pub(super) fn new(mut caller: Vec<&'static CStr>, our_pid: Option<u32>) -> Self {
         let names_us = |entry: &CStr| {
             let number = || entry.to_str().ok()?.split_once('=')?.1.parse().ok();
-            name(entry).ends_with(b"PID") && our_pid.is_some() && number() == our_pid
+            (name(entry).ends_with(b"_PID") || name(entry) == b"MAINPID")
+                && our_pid.is_some()
+                && number() == our_pid
         };
         let listens = caller.iter().any(|entry| name(entry) == b"LISTEN_PID" && names_us(entry));
         caller.retain(|entry| name(entry) != FENCING && !(listens && name(entry) == LISTEN_PIDFDID));

@@ -46,16 +46,20 @@ impl Forwarder {
     /// Forwards one signal if needed, and returns whether it may be a request to terminate. `missed` means that it
     /// arrived before the job had joined its group.
     fn pass(&mut self, arrived: Arrived, missed: bool, leader: i32, terminal: Option<&Terminal>) -> bool {
-        if arrived.is_ours() || !missed && self.is_from_job(arrived, leader) {
+        if arrived.is_ours() || !missed && Self::is_from_job(arrived, leader) {
             return false;
         }
         let signal = arrived.signal;
         let passes = if missed {
             signal != libc::SIGCONT
         } else {
-            self.plan.group == Group::Own || is_for_the_leader_alone(arrived, leader, terminal)
+            self.plan.has_own_group(leader) || is_for_the_leader_alone(arrived, leader, terminal)
         };
-        if passes {
+        // The guard has left the session, so a group that the job creates is orphaned, and would ignore ^Z.
+        let is_ctrl_z = (signal, arrived.sender) == (libc::SIGTSTP, None) && self.plan.group == Group::Shared;
+        if is_ctrl_z && self.plan.has_own_group(leader) && !group_is_orphaned(getpgrp()) {
+            sys::send(-leader, libc::SIGSTOP);
+        } else if passes {
             self.send(signal, leader);
         }
         asks_to_end(signal)
@@ -63,7 +67,7 @@ impl Forwarder {
 
     pub(super) fn send(&mut self, signal: i32, leader: i32) {
         match self.plan.group {
-            Group::Shared => {
+            Group::Shared if !self.plan.has_own_group(leader) => {
                 // Record this before sending: the guard reads it as soon as the leader dies.
                 if asks_to_end(signal) {
                     self.plan.shared.set_only_leader_got(signal);
@@ -71,8 +75,8 @@ impl Forwarder {
                 sys::send(leader, signal);
             }
             // No shell could resume an orphaned group. Discard the signal, as the kernel would for an unwrapped command.
-            Group::Own if is_stop(signal) && group_is_orphaned(getpgrp()) => {}
-            Group::Own => {
+            _ if is_stop(signal) && group_is_orphaned(getpgrp()) => {}
+            _ => {
                 if is_stop(signal) {
                     self.expected_stops = vec![signal];
                     // If the job catches the signal, its handler may raise SIGSTOP instead.
@@ -89,12 +93,9 @@ impl Forwarder {
     }
 
     /// A job that signals the wrapper, or the whole group, does not want to get the signal back.
-    fn is_from_job(&self, arrived: Arrived, leader: i32) -> bool {
+    fn is_from_job(arrived: Arrived, leader: i32) -> bool {
         let Some(sender) = arrived.sender else { return false };
-        sender == leader
-            || self.plan.group == Group::Own
-                && sender > 0
-                && Process::read(sender).is_some_and(|process| process.group == leader)
+        sender == leader || sender > 0 && Process::read(sender).is_some_and(|process| process.group == leader)
     }
 
     /// Whether the wrapper should stop too, now that `signal` has stopped the job. In a shared group it does, so that the

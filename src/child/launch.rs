@@ -48,6 +48,15 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Whether `leader` leads a process group, so that all of it may be signalled. On a terminal that is the case only
+    /// if the command has created one, as timeout(1) does.
+    pub(super) fn has_own_group(&self, leader: i32) -> bool {
+        let pid = Pid::from_raw(leader);
+        leader > 1 && (self.group == Group::Own || nix::unistd::getpgid(Some(pid)) == Ok(pid))
+    }
+}
+
+impl Plan {
     /// The process group in which the leader starts. The command setsid(1) is a special case: as a group leader it would
     /// fork and exit at once. So it starts in the wrapper's group, and creates its own group along with its session.
     pub(super) fn first_group(&self, leader: Pid) -> Pid {

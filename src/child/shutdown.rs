@@ -11,10 +11,11 @@
 //! | dies of HUP, INT, QUIT or TERM | its group | that signal, if only the leader got it |
 //! | dies of any other signal: killed, crashed | its group | TERM, unless the group was already required to end |
 //!
-//! The group gets KILL if it has not ended within `--kill-after`. A daemon in its own session keeps running.
+//! Other groups of the job in the same session, such as the one that timeout(1) creates, must end with it. They get TERM
+//! once their parent has ended. All get KILL after `--kill-after`. A daemon in its own session keeps running.
 
 use super::end::JobStatus;
-use super::launch::{Group, Plan};
+use super::launch::Plan;
 use super::message::Report;
 use super::process::{self, Process};
 use super::shared_state::MustEnd;
@@ -22,7 +23,7 @@ use super::signals::asks_to_end;
 use super::sys;
 use super::tree::{OtherChildren, ProcessTree, Snapshot, Spare};
 use crate::clock::BootTime;
-use nix::unistd::getpid;
+use nix::unistd::{Pid, getpid, getsid};
 use std::time::Duration;
 
 /// Initial and maximum pause between rounds of KILL. Each round catches processes forked since the last one.
@@ -45,6 +46,8 @@ pub(super) struct Shutdown {
     termed: bool,
     killed_at: Option<BootTime>,
     leftovers_killed: bool,
+    /// The processes (pid) and groups (negative id) that [`Self::terminate_other_groups`] has signalled.
+    signalled: Vec<i32>,
     /// The wrapper or the guard is dead: the job ends with its lease, whatever `--on-lost` says.
     abandoned: bool,
     look_pause: Duration,
@@ -63,6 +66,7 @@ impl Shutdown {
             termed: false,
             killed_at: None,
             leftovers_killed: false,
+            signalled: Vec::new(),
             abandoned: false,
             look_pause: LOOK_PAUSE.0,
             kill_pause: KILL_PAUSE.0,
@@ -161,7 +165,6 @@ impl Shutdown {
     /// the remaining processes.
     fn kill_tree(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
-        self.plan.shared.require_end(MustEnd::Tree);
         let killed_at = *self.killed_at.get_or_insert_with(|| {
             tell(Report::Killed);
             now
@@ -205,6 +208,7 @@ impl Shutdown {
             self.note_ended(must_end, tell);
             return BootTime::NEVER;
         };
+        self.terminate_other_groups(&left);
         if now >= kill_at {
             if !std::mem::replace(&mut self.leftovers_killed, true) {
                 tell(Report::LeftoversKilled);
@@ -231,22 +235,25 @@ impl Shutdown {
             self.plan.shared.require_end(MustEnd::Group);
         }
         if let Rest::Gets(signal) = rest {
-            let left = self.left_in_group();
+            let mut left = self.left_in_group();
+            left.retain(|process| process.group == self.group());
             self.send_to_group(&left, signal);
             self.send_to_group(&left, libc::SIGCONT);
         }
         tell(Report::Ended(status));
     }
 
-    /// The other processes in the leader's group. Includes exiting processes and the zombies that this call reaps,
-    /// because their children may have been reparented to us since the scan.
+    /// The other processes in the leader's group, and the job's orphans in its session. Includes exiting processes and
+    /// the zombies that this call reaps, because their children may have been reparented to us since the scan.
     fn left_in_group(&self) -> Vec<Process> {
         let (me, mut left) = (getpid().as_raw(), process::all());
+        let (group, session) = (self.group(), |pid| getsid(Some(Pid::from_raw(pid))));
         left.retain(|process| {
             let mine = process.parent == me && self.others.is_of_the_job(process, self.leader);
-            let counts = match self.plan.group {
-                Group::Own => process.group == self.leader,
-                Group::Shared => mine && process.group == self.plan.wrapper_group.as_raw(),
+            let counts = if process.group == group {
+                mine || group == self.leader
+            } else {
+                mine && !process.is_guard && session(process.pid) == session(self.leader)
             };
             if mine && process.dead && process.pid != self.leader {
                 sys::reap_zombie(process.pid);
@@ -257,20 +264,35 @@ impl Shutdown {
         left
     }
 
+    /// Sends TERM, once, to the orphans outside the leader's group, which no forwarded signal has reached.
+    fn terminate_other_groups(&mut self, left: &[Process]) {
+        let group = self.group();
+        for process in left.iter().filter(|process| process.group != group && !process.dead) {
+            let target = if process.group == process.pid { -process.pid } else { process.pid };
+            if !self.signalled.contains(&target) && !self.signalled.contains(&-process.group) {
+                self.signalled.push(target);
+                sys::send(target, self.plan.policy.term_signal);
+                sys::send(target, libc::SIGCONT);
+            }
+        }
+    }
+
     fn send_to_group(&self, left: &[Process], signal: i32) {
         if self.has_group() {
             sys::send(-self.leader, signal);
-            return;
         }
-        // They are children of this process, so their pids are not reused. The dead ones were reaped just now.
-        for process in left.iter().filter(|process| !process.dead) {
+        // The rest are children of this process, so their pids are not reused. The dead ones were reaped just now.
+        for process in left.iter().filter(|process| process.group != self.leader && !process.dead) {
             sys::send(process.pid, signal);
         }
     }
 
-    /// Whether a group was made for the job, so that all of it may be signalled.
     fn has_group(&self) -> bool {
-        self.plan.group == Group::Own && self.leader > 1
+        self.plan.has_own_group(self.leader)
+    }
+
+    fn group(&self) -> i32 {
+        if self.has_group() { self.leader } else { self.plan.wrapper_group.as_raw() }
     }
 }
 

@@ -201,10 +201,11 @@ impl Job {
                 let now = BootTime::now();
                 // If the lease ran out before the process could exec, the command never started.
                 let was_waiting = now >= self.plan.shared.term_at() && self.plan.shared.forbid_start();
-                self.progress.phase = Phase::Ended(pid, status);
-                if was_waiting {
-                    self.progress.phase = Phase::Failed(EndReason::NeverStarted);
-                }
+                self.progress.phase = if was_waiting {
+                    Phase::Failed(EndReason::NeverStarted)
+                } else {
+                    Phase::Ended(pid, status)
+                };
                 if self.last_request.is_some_and(|(signal, at)| status.may_come_of(signal, now.after(at))) {
                     self.end_was_asked_for();
                 }

@@ -20,7 +20,7 @@ pub enum Verb {
     Release(ReleaseArgs),
     /// End the job that holds a lock, on whichever host it runs
     #[command(
-        long_about = "End the job that holds a lock, on whichever host it runs: redlock-run there sends it TERM, or its --signal, and keeps the lock until the job's process group ends"
+        long_about = "End the job that holds a lock, on whichever host it runs: redlock-run there sends it TERM, or its --signal, and keeps the lock until the job has ended"
     )]
     Stop(StopArgs),
     /// Print a completion script

@@ -228,3 +228,19 @@ fn a_change_of_the_window_size_reaches_the_job_once() {
     let size = terminal.bash.run("redlock-run --key job stty size");
     assert_eq!(size.trim(), "47 111");
 }
+
+/// timeout(1) leaves the foreground process group, so the terminal does not signal it.
+#[test]
+fn ctrl_z_and_ctrl_c_reach_a_command_under_timeout() {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) = terminal.start_job("redlock-run --key job -- timeout 1h sleep 600", "sleep");
+    terminal.bash.pty.write("\x1a");
+    super::until_stopped(&[&wrapper, &job]);
+    terminal.prompt();
+    terminal.bash.type_line("fg");
+    super::until_running(&[&wrapper, &job]);
+    terminal.bash.pty.write("\x03");
+    terminal.prompt();
+    assert_eq!(terminal.status(), "130");
+    assert!(job.is_dead() && !terminal.server.redis.exists(KEY));
+}
