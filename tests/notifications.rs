@@ -1,9 +1,11 @@
 //! If client tracking is supported and permitted, Redis notifies a run when its lock changes. The run then detects a
 //! loss without waiting for its next renewal.
 
+use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use crate::support::cluster::Cluster;
+use crate::support::fake::Fake;
 use crate::support::jobs::{KEY, SLEEPS, sh};
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
@@ -172,4 +174,18 @@ fn a_server_that_keeps_disconnecting_is_not_flooded_with_requests() {
     });
     let requests = server.redis.calls("eval") - before;
     assert!(requests <= 15, "{requests} requests in 5 s");
+}
+
+/// After the acquisition, a fake server takes over that sends a notification with every reply.
+#[test]
+fn constant_notifications_do_not_prevent_renewals() {
+    let (server, fake) = (Server::start(), Fake::answering(">2\r\n+invalidate\r\n*1\r\n+job\r\n:1\r\n"));
+    let link = server.dir().join("link");
+    symlink(server.socket(), &link).expect("a link");
+    let mut run = sh(&server, &["--ttl", "4s"], SLEEPS).env("REDLOCK_RUN_URL", &link).spawn();
+    let job = run.job();
+    std::fs::remove_file(&link).expect("the link");
+    symlink(fake.url().trim_start_matches("unix://"), &link).expect("a link");
+    server.redis.send(&["CLIENT", "KILL", "TYPE", "normal"]);
+    stays("the job runs", Duration::from_secs(6), || !job.is_dead());
 }

@@ -236,7 +236,9 @@ impl RenewerThread {
             if failed == 0 {
                 nodes.listen();
             }
-            let ttl = if may_be_lost { CHECK_ONLY_TTL } else { self.options.timing.ttl() };
+            // A due renewal is never replaced by a check, or constant notifications would let the lease run out.
+            let ttl =
+                if may_be_lost && now < lease.renew_at { CHECK_ONLY_TTL } else { self.options.timing.ttl() };
             let extended = self.extend(nodes, ttl, now + lease.longest_try(now));
             (notified, listeners) = nodes.listeners();
             match extended {
