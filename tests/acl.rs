@@ -315,3 +315,22 @@ fn denied_side_keys_are_left_out_while_one_of_three_nodes_is_down() {
         assert!(!servers[0].redis.exists(KEY), "{rights}");
     }
 }
+
+#[test]
+fn a_tick_is_recorded_although_another_side_key_is_denied() {
+    let server = server_with_user("~job ~job:wake ~job:fence ~job:tick +@all");
+    for output in ["ran\n", ""] {
+        as_user(&server, &["--once-per", "1h"], "echo ran").finish().stdout(output).expect_status(0);
+    }
+}
+
+#[test]
+fn a_refusal_by_two_nodes_exits_77_although_the_third_is_down() {
+    let mut servers = [(); 3].map(|()| server_with_user("~job ~job:wake ~job:fence +@all"));
+    servers[2].kill();
+    let urls = servers.each_ref().map(Server::url).join(" ");
+    for password in [PASSWORD, "wr0ng"] {
+        let run = as_user(&servers[0], &["--once-per", "10s"], "echo ran").env("REDLOCK_RUN_URL", &urls);
+        denied(&servers[0], run.env("REDLOCK_RUN_PASSWORD", password).finish());
+    }
+}

@@ -299,3 +299,20 @@ fn a_waiter_leaves_no_lock_on_a_node_that_was_stalled() {
         assert!(stalled.redis.calls("eval") >= 2 && !stalled.redis.exists(KEY), "{urls}");
     }
 }
+
+/// As in a rolling restart: one node was down when the lock was taken, and another is down now.
+#[test]
+fn a_lock_is_still_held_when_one_of_its_two_nodes_is_down() {
+    let mut servers = servers(3);
+    let urls = urls(&servers);
+    let verb = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish().any_output();
+    verb(&["acquire", "--ttl", "1h", KEY]).expect_status(0);
+    wait_until("each node has the lock", SOON, || nodes_with_lock(&servers) == 3);
+    servers[2].redis.send(&["DEL", KEY]);
+    servers[0].kill();
+    run_on(&urls, &["-w", "2s"], "true").finish().stderr_contains("held by").expect_status(75);
+    assert!(servers[1].redis.calls("eval") < 100, "the waiter did not pause between attempts");
+    verb(&["status", KEY]).stdout_contains("held").expect_status(0);
+    verb(&["release", "--force", KEY]).expect_status(0);
+    run_on(&urls, &["-n"], "true").finish().expect_status(0);
+}

@@ -9,7 +9,7 @@ use crate::node::{
 use std::collections::BTreeSet;
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
-/// `side_keys`. If no value has a majority, the key counts as absent (type `none`).
+/// `side_keys`. A node that fails counts for any value. If no value has a majority, the type is `none`.
 pub fn inspect(
     nodes: &mut Nodes,
     key: &Key,
@@ -63,8 +63,9 @@ fn inspect_once(
         .iter()
         .filter_map(|one| one.tick.clone())
         .max_by_key(|tick_record| tick_record.tick.requested_at);
-    let same = |one: &&KeyState| found.iter().filter(|other| other.is_like(one)).count() >= majority;
-    let shown = found.iter().find(same).cloned().unwrap_or_else(KeyState::nothing);
+    let votes = |one: &&KeyState| found.iter().filter(|other| other.is_like(one)).count() + faults.len();
+    let shown = found.iter().filter(|one| one.kind != "none" && votes(one) >= majority).max_by_key(votes);
+    let shown = shown.cloned().unwrap_or_else(KeyState::nothing);
     Ok(Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown }))
 }
 

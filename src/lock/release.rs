@@ -47,9 +47,10 @@ pub fn release(
     until: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Released {
-    let limit = until.max(BootTime::now() + RETRY_FOR);
+    let mut limit = until.max(BootTime::now() + RETRY_FOR);
     let mut between = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
     let mut known = vec![Known::default(); nodes.count()];
+    let mut probed = false;
     loop {
         if nodes.must_unite() {
             if nodes.unite(interrupt).is_err() {
@@ -60,7 +61,6 @@ pub fn release(
         }
         let majority = Votes::majority(known.len());
         let mut round = nodes.begin(Release { key, token, undoes: false, records }, limit);
-        let enough = |known: &[Known]| known.iter().filter(|known| known.ours.is_some()).count() >= majority;
         let answered = nodes.finish(&mut round, BootTime::NEVER, interrupt, |answers| {
             let answered = answers
                 .iter()
@@ -88,7 +88,7 @@ pub fn release(
                 None => {}
             }
         }
-        if enough(&known) {
+        if known.iter().filter(|known| known.ours.is_some()).count() >= majority {
             nodes.linger(interrupt);
             let lost = known.iter().filter(|known| known.ours == Some(false)).count();
             return if lost > known.len() - majority { Released::Lost } else { Released::Yes };
@@ -98,9 +98,14 @@ pub fn release(
         if fault.kind == FaultKind::Denied(Denied::Key) && nodes.may_use(SideKey::Runs) {
             // An ACL that lists the side keys one by one may predate `K:runs`.
             nodes.without(&[SideKey::Runs]);
-        } else if fault.kind == FaultKind::Denied(Denied::Key) && nodes.may_use(SideKey::Wake) {
-            // Access to some other side key is denied. Release the lock without any of them.
-            nodes.without(&SideKey::ALL);
+        } else if fault.kind == FaultKind::Denied(Denied::Key) && !std::mem::replace(&mut probed, true) {
+            // Keep the side keys that are allowed: without its record, a tick would run again.
+            match nodes.leave_out_refused(key, interrupt) {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => nodes.without(&SideKey::ALL),
+                Err(_) => return Released::Interrupted,
+            }
+            limit = limit.max(BootTime::now() + RETRY_FOR);
         } else if !fault.kind.is_temporary() || next >= limit {
             let maybe_done = known.iter().any(|known| known.maybe_done);
             return Released::Unconfirmed(Fault { maybe_done, ..fault });

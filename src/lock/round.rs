@@ -1,7 +1,7 @@
 //! What a majority of the nodes says.
 
 use crate::lease::Votes;
-use crate::node::{Answer, Answers, Denied, Fault, FaultKind};
+use crate::node::{Answer, Answers, Fault};
 
 /// Counts the votes of a round. `vote` returns `None` for an answer that is neither yes nor no.
 pub(super) fn votes<T>(
@@ -21,10 +21,10 @@ pub(super) fn votes<T>(
 
 /// The fault of a round without a majority: the only node's fault, or `fact` followed by the fault of each node.
 pub(super) fn fault_of(fact: &str, nodes: usize, mut faults: Vec<Fault>) -> Fault {
-    // If most nodes deny a key, ignore those that are down: the caller may be able to do without the key.
-    let is_denied = |fault: &Fault| fault.kind == FaultKind::Denied(Denied::Key);
-    if faults.iter().filter(|fault| is_denied(fault)).count() >= Votes::majority(nodes) {
-        faults.retain(is_denied);
+    // If permanent faults alone prevent a majority, waiting for the other nodes would not help.
+    let is_permanent = |fault: &Fault| !fault.kind.is_temporary();
+    if faults.iter().filter(|fault| is_permanent(fault)).count() > nodes - Votes::majority(nodes) {
+        faults.retain(is_permanent);
     }
     if nodes == 1 && faults.len() == 1 { faults.remove(0) } else { Fault::joined(fact, &faults) }
 }

@@ -61,11 +61,9 @@ pub fn acquire_all(
     }
     let may_have_expired = outcome.is_ok() && BootTime::now() >= began + first_ttl;
     let common = Token::running_out(SystemTime::now() + ttl);
-    for (key, own) in &taken {
-        if outcome.is_ok() {
-            let passed = pass_on(nodes, key, *own, common, ttl, interrupt);
-            outcome = passed.map_err(|reason| ((*key).clone(), reason));
-        }
+    for &(key, own) in &taken {
+        let pass = |()| pass_on(nodes, key, own, common, ttl, interrupt).map_err(|why| (key.clone(), why));
+        outcome = outcome.and_then(pass);
     }
     if outcome.is_err() {
         let tokens = taken.iter().flat_map(|(key, own)| [(*key, *own), (*key, common)]);

@@ -138,9 +138,9 @@ impl Nodes {
         self.nodes.iter_mut().for_each(|node| node.names.reads_only = reads_only);
     }
 
-    /// Whether we may use this side key on any node.
+    /// Whether we may use this side key on a majority of the nodes.
     pub fn may_use(&self, side_key: SideKey) -> bool {
-        self.nodes.iter().any(|node| node.names.has(side_key))
+        2 * self.nodes.iter().filter(|node| node.names.has(side_key)).count() > self.nodes.len()
     }
 
     /// Sends a request to every node, as far as that is possible without waiting and without a thread; [`Self::finish`]

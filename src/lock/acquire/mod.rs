@@ -155,6 +155,10 @@ impl<'a> Acquisition<'a> {
         match attempt.judge(answers) {
             Verdict::Won(won) => return self.hold(won, interrupt, report),
             Verdict::Busy(busy, index) => self.after_busy(busy, index, interrupt, report)?,
+            Verdict::MaybeBusy(busy, index) if self.waiter.has_lasted(&busy) => {
+                self.after_busy(busy, index, interrupt, report)?;
+            }
+            Verdict::MaybeBusy(busy, _) => self.after_split(Some(busy), interrupt)?,
             Verdict::NotJoined => self.may_take = true,
             Verdict::Split(holder) => self.after_split(holder, interrupt)?,
             Verdict::HeldByUs(at) => {

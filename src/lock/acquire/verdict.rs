@@ -24,8 +24,10 @@ pub(super) enum Verdict {
     Busy(Busy, usize),
     /// No outer run holds the lock, so the next attempt may take it.
     NotJoined,
-    /// The replies show no majority: several runs tried at once, one is releasing, or some of the holder's nodes did
-    /// not reply. Includes one of the holders if too many nodes are taken for us to win.
+    /// Like `Busy`, but the run has a majority only if the nodes that failed hold its lock too.
+    MaybeBusy(Busy, usize),
+    /// No run has a majority: several tried at once, or one is releasing. Includes one of the holders if too many nodes
+    /// are taken for us to win.
     Split(Option<Busy>),
     /// An earlier attempt of ours, at this index in `unconfirmed`, still holds some nodes.
     HeldByUs(usize),
@@ -115,6 +117,10 @@ impl Attempt<'_> {
         }
         if !self.may_take && granted == 0 {
             return Verdict::NotJoined;
+        }
+        if let Some(at) = busy.iter().position(|(holder, _)| same(holder) + faults.len() >= majority) {
+            let (holder, index) = busy.swap_remove(at);
+            return Verdict::MaybeBusy(holder, index);
         }
         let most_are_taken = busy.len() > nodes - majority;
         Verdict::Split(busy.pop().map(|(holder, _)| holder).filter(|_| most_are_taken))

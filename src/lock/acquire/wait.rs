@@ -24,11 +24,16 @@ const LONGEST_CAP: Duration = Duration::from_secs(5);
 /// How often to retry the other slots when BLPOP can watch only one.
 const OTHER_SLOTS_EVERY: Duration = Duration::from_secs(1);
 
+/// A run that loses a split vote removes its value sooner than this.
+const UNDONE_WITHIN: Duration = Duration::from_millis(100);
+
 pub(super) struct Waiter {
     started: BootTime,
     polling: Backoff,
     /// The index of the node from which we may have consumed a wake-up that no attempt has used yet.
     woken_at: Option<usize>,
+    /// The value last passed to [`Self::has_lasted`], and when it was first seen.
+    seen: Option<(Vec<u8>, BootTime)>,
     /// No release can wake us.
     pub(super) polls: bool,
     /// The server or its proxy lacks BLPOP. The user cannot fix that, so no warning is printed.
@@ -38,12 +43,19 @@ pub(super) struct Waiter {
 impl Waiter {
     pub(super) const fn new(started: BootTime) -> Self {
         let polling = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-        Self { started, polling, woken_at: None, polls: false, has_no_blpop: false }
+        Self { started, polling, woken_at: None, seen: None, polls: false, has_no_blpop: false }
     }
 
     /// An attempt has made use of the wake-up, if there was one.
     pub(super) const fn has_asked(&mut self) {
         self.woken_at = None;
+    }
+
+    /// Whether this value has been at the key for so long that it must be a held lock, not a competing attempt.
+    pub(super) fn has_lasted(&mut self, busy: &Busy) -> bool {
+        self.seen.take_if(|(value, _)| *value != busy.value);
+        let (_, since) = self.seen.get_or_insert_with(|| (busy.value.clone(), BootTime::now()));
+        BootTime::now() >= *since + UNDONE_WITHIN
     }
 
     /// Waits for the release of `busy`, which the node at `index` reported, at most until `limit`. Returns the slot to
