@@ -305,3 +305,20 @@ fn read_lock(server: &Server) -> Lock {
         None => Lock::Foreign,
     }
 }
+
+#[test]
+fn killing_an_inner_run_keeps_the_record_of_a_finished_outer_run() {
+    let server = Server::start();
+    let gate = Gate::new(&server);
+    let script =
+        format!("{} >/dev/null 2>&1 & echo $!; {}", inner("", "touch started; exec sleep 600"), gate.wait());
+    let mut outer = sh(&server, &[], &script).in_dir(server.dir()).spawn();
+    let inner = outer.job();
+    wait_until("the inner job runs", SOON, || server.dir().join("started").exists());
+    gate.open();
+    wait_until("the outer run is recorded", SOON, || server.redis.exists("job:last"));
+    let record = server.redis.get("job:last");
+    inner.signal(nix::sys::signal::Signal::SIGKILL);
+    wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
+    assert_eq!(server.redis.get("job:last"), record);
+}

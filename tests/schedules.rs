@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use redlock_run::clock::BootTime;
-use redlock_run::lease::{Holder, Key, OuterRuns, Period, Schedule, Tick, TickRecord};
+use redlock_run::lease::{Fingerprint, Holder, Key, OuterRuns, Period, Schedule, Tick, TickRecord};
 use redlock_run::node::{Access, Acquire, Address, Grant, Never, Nodes, Release, Timeouts};
 
 use crate::support::jobs::{KEY, sh};
@@ -160,7 +160,7 @@ impl<F: FnMut(Period, Option<&TickRecord>, u64) -> Option<TickRecord>> Rule for 
 
 fn record((tick, schedule): (Tick, Schedule)) -> TickRecord {
     static HOLDER: LazyLock<Holder> = LazyLock::new(|| Holder::new("u", "h", 1, "p", None));
-    TickRecord { tick, command: 1, holder: HOLDER.clone(), schedule }
+    TickRecord { tick, command: Fingerprint::default(), holder: HOLDER.clone(), schedule }
 }
 
 /// A model of the rule in `acquire.lua`.
@@ -243,7 +243,7 @@ fn the_script_decides_as_the_model_does() {
         let shifted = |time: u64| time + now - requested_at;
         let tick_record = last.map(|last| TickRecord {
             tick: Tick { requested_at: shifted(last.requested_at), phase: last.phase.map(shifted), ..last },
-            command: 1,
+            command: Fingerprint::default(),
             holder: holder.clone(),
             schedule: Schedule::default(),
         });
@@ -395,8 +395,8 @@ fn tick_records_are_compatible_with_the_first_releases_in_both_directions() {
     let members: Vec<&str> =
         current.split(',').map(|member| member.split(':').next().expect("a name")).collect();
     assert_eq!(
-        members[..5],
-        ["{\"tick\"", "\"phase\"", "\"steady\"", "\"command\"", "\"holder\""],
+        members[..6],
+        ["{\"tick\"", "\"phase\"", "\"steady\"", "\"command\"", "\"words\"", "\"holder\""],
         "{current}"
     );
     let (from, to) =

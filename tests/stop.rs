@@ -165,3 +165,15 @@ fn stop_can_be_interrupted_and_reports_a_killed_holder() {
     stopper.finish().stderr_contains(": redlock-run was killed\n").expect_status(0);
     run.finish().any_output().expect_signal(SIGKILL);
 }
+
+#[test]
+fn a_stopped_job_that_exits_75_is_not_run_again_in_the_same_tick() {
+    let server = Server::start();
+    let script = "trap 'exit 75' TERM; echo $$; sleep 10 & wait";
+    let line = || sh(&server, &["-q", "--once-per", "1h", "--ttl", "3s"], script);
+    let mut run = line().spawn();
+    run.job();
+    stop(&server, &[KEY]).any_output().expect_status(0);
+    run.finish().any_output().expect_status(75);
+    line().finish().expect_status(0);
+}

@@ -373,3 +373,11 @@ fn once_per_rejects_subsecond_periods_slots_and_no_trace() {
         hourly_job(&server, other, "true").finish().stderr_contains("contradict").expect_status(78);
     }
 }
+
+#[test]
+fn shell_commands_that_end_in_the_same_path_are_told_apart() {
+    let server = Server::start();
+    let run = |script| sh(&server, &["--once-per", "1h"], script).finish();
+    run("echo backup >/dev/null").expect_status(0);
+    run("echo report >/dev/null").stderr_contains("a key of its own").expect_status(78);
+}

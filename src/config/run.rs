@@ -9,7 +9,7 @@ use crate::cli::{OutputArgs, RunArgs, incomplete};
 use crate::duration::show;
 use crate::escape::quote;
 use crate::exit_status::{ExitStatus, contradiction, usage};
-use crate::lease::{Holder, OuterRuns, Period, SideKey, Timing, fingerprint, random_below, up_to};
+use crate::lease::{Fingerprint, Holder, OuterRuns, Period, SideKey, Timing, random_below, up_to};
 use crate::lock::LockOptions;
 use crate::node::Nodes;
 use std::ffi::{CString, OsStr, OsString};
@@ -43,7 +43,7 @@ pub struct RunConfig {
     /// The random delay of `--splay` before the first attempt.
     pub delay: Duration,
     /// A hash of the command line, to compare it with the command that another host ran.
-    pub command_number: u64,
+    pub fingerprint: Fingerprint,
     /// False with `--no-trace`.
     pub keeps_records: bool,
     /// Program and arguments. Leaked, because the job may need them until this process exits.
@@ -84,7 +84,7 @@ impl RunConfig {
         let holder = holder(&base_name(&command[0]), note.as_deref());
         let holder =
             Holder { slots: (slots > 1).then_some(slots), launches: launched_program(&command), ..holder };
-        let command_number = fingerprint(command.iter().map(|word| word.as_bytes()));
+        let fingerprint = Fingerprint::of(&command.iter().map(|word| word.as_bytes()));
         let argv = command.into_iter().map(|word| CString::new(word.into_vec()));
         let argv: Result<Vec<_>, _> = argv.collect();
         let outer_runs = variable("REDLOCK_RUN_HELD").unwrap_or_default();
@@ -101,7 +101,7 @@ impl RunConfig {
             },
             by_hand,
             delay: up_to(splay),
-            command_number,
+            fingerprint,
             keeps_records: !args.no_trace,
             default_url,
             argv: argv.map_err(|_| usage("an argument contains a NUL byte"))?.leak(),

@@ -3,6 +3,7 @@
 //! This module uses no Redis, process or clock. Every rule that needs none of them is implemented and tested here.
 
 mod backoff;
+mod fingerprint;
 mod holder;
 mod key;
 mod quorum;
@@ -13,11 +14,12 @@ mod token;
 mod validity;
 
 pub use backoff::{Backoff, jitter, random_below, up_to};
+pub use fingerprint::Fingerprint;
 pub use holder::{Holder, LONGEST_NOTE, LONGEST_VALUE, LockValue, holders_token};
 pub use key::{Key, KeyError, SideKey};
 pub use quorum::Votes;
 pub use record::{Newest, Record, RunEnd, moment};
 pub use schedule::{Schedule, TickRecord};
-pub use tick::{Period, Tick, fingerprint};
+pub use tick::{Period, Tick};
 pub use token::{OuterRuns, Token};
 pub use validity::{LONGEST_TTL, Lease, SHORTEST_TTL, Timing};

@@ -5,7 +5,7 @@
 //! record therefore keeps the recent pauses, and a pause is expected again a day or a week later.
 
 use super::tick::since;
-use super::{Holder, Period, Tick};
+use super::{Fingerprint, Holder, Period, Tick};
 use crate::duration::millis;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -24,8 +24,8 @@ const DAY: u64 = 24 * HOUR;
 pub struct TickRecord {
     #[serde(flatten)]
     pub tick: Tick,
-    /// The [`fingerprint`](super::fingerprint) of the command.
-    pub command: u64,
+    #[serde(flatten)]
+    pub command: Fingerprint,
     #[serde(flatten)]
     pub holder: Holder,
     #[serde(flatten)]
@@ -126,7 +126,7 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY, HOUR, LONGEST_RECORD, Schedule, TickRecord, millis};
+    use super::{DAY, Fingerprint, HOUR, LONGEST_RECORD, Schedule, TickRecord, millis};
     use crate::lease::{Holder, Period, Tick};
     use std::time::Duration;
 
@@ -147,7 +147,7 @@ mod tests {
                 }
                 let (tick, schedule) = Schedule::after(last.as_ref(), period, requested_at);
                 let holder = Holder::new("root", "web1", 7, "report", None);
-                last = Some(TickRecord { tick, command: 1, holder, schedule });
+                last = Some(TickRecord { tick, command: Fingerprint::default(), holder, schedule });
             }
         }
         alarms
@@ -187,7 +187,8 @@ mod tests {
         let holder = Holder::new(&wide, &wide, u32::MAX, &wide, None);
         let tick = Tick { requested_at: 1 << 41, phase: Some(1 << 41), steady: 4 };
         let schedule = Schedule { period: Some(1 << 41), pauses: vec![(1 << 31, DAY); 14] };
-        let text = TickRecord { tick, command: (1 << 53) - 1, holder, schedule }.text();
+        let command = Fingerprint::of(&[&b"report"[..]].into_iter());
+        let text = TickRecord { tick, command, holder, schedule }.text();
         assert!(text.len() <= LONGEST_RECORD && text.len() > LONGEST_RECORD - 30, "{}", text.len());
         assert!(serde_json::from_str::<TickRecord>(&text).is_ok());
     }

@@ -111,20 +111,9 @@ pub struct Tick {
     pub steady: u8,
 }
 
-/// Hashes the base names of a command line's words: a rollout changes `/releases/41/bin/report`, but not `report`. The
-/// words may be secret, so only the hash is stored. FNV-1a gives the same result in every build.
-pub fn fingerprint<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> u64 {
-    let base = |word: &'a [u8]| word.rsplit(|byte| *byte == b'/').next().unwrap_or(word);
-    let bytes = words.into_iter().flat_map(|word| base(word).iter().chain(&[0]));
-    // Keep 53 bits, so that scripts can hold the hash in a double without rounding.
-    bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    }) >> 11
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Period, Tick, fingerprint};
+    use super::{Period, Tick};
     use std::time::Duration;
 
     #[test]
@@ -143,14 +132,5 @@ mod tests {
             let requested_at = before.requested_at + 40 * 3_600_000;
             assert_eq!(day.tick(requested_at, Some(&before)).phase, Some(requested_at + 18 * 3_600_000));
         }
-    }
-
-    #[test]
-    fn a_fingerprint_ignores_directories_but_not_arguments() {
-        let of = |line: &'static str| fingerprint(line.split(' ').map(str::as_bytes));
-        assert_eq!(of("/releases/41/bin/report --full"), of("/releases/42/bin/report --full"));
-        assert_ne!(of("report --full"), of("report"));
-        assert_ne!(of("ab c"), of("a bc"));
-        assert!(of("report") < 1 << 53);
     }
 }

@@ -184,6 +184,7 @@ fn under_lock(
 /// | the end | counts as this tick's run |
 /// |---|---|
 /// | the command ended by itself, whatever the status or signal | yes |
+/// | it ended after `redlock-run stop`, in any way | yes |
 /// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
 /// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
 /// | any other: a killed guard, a loss seen before the release, an expired lease, a failed start | no |
@@ -197,15 +198,17 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
         (true, _, Some(JobStatus::Killed(signal)))
         | (_, EndReason::GuardKilled, Some(JobStatus::Killed(signal))) => RunEnd::Signal(signal_name(signal)),
         (_, EndReason::ExecFailed(errno), _) => RunEnd::Status(messages::not_executed(errno) as u8),
+        (_, EndReason::NoGuard | EndReason::ForkFailed(_), _) => RunEnd::Status(ExitStatus::System as u8),
         _ => RunEnd::Lost(true),
     };
     let holder = Holder::parse(held.value.text())?;
-    let counts = by_itself && !end.stop_requested && end.status != Some(JobStatus::Exited(NOT_NOW));
+    let hands_over = end.stop_requested || end.status == Some(JobStatus::Exited(NOT_NOW));
+    let counts = by_itself && (report.stop_signal_sent || !hands_over);
     let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
         // `tick` is a placeholder: each node has its own clock, and gets its value from `ticks`.
         tick_record: TickRecord {
             tick: Tick::default(),
-            command: config.command_number,
+            command: config.fingerprint,
             holder: holder.clone(),
             schedule: Schedule::default(),
         },

@@ -30,7 +30,7 @@ pub(crate) struct RunReport<'a> {
     pub(crate) lost: bool,
     /// `redlock-run stop` has asked to end the job.
     stop_requested: bool,
-    stop_signal_sent: bool,
+    pub(crate) stop_signal_sent: bool,
     /// The lease expired and the lock's current holder is unknown. The job keeps running.
     lapsed: bool,
 }

@@ -243,7 +243,7 @@ fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
 fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) -> Ending {
     let Some(period) = config.options.once_per else { return ExitStatus::Bug.into() };
     let (ours, theirs) = (&config.options.holder, &tick_record.holder);
-    let differs = tick_record.command != config.command_number;
+    let differs = tick_record.command.differs_from(config.fingerprint);
     // If another host ran the same program with other arguments, assume the same crontab line: it may contain
     // $(hostname), or a change is being rolled out. If this host did, two lines share the key and one would never run.
     if differs && (!ours.runs_same_program(theirs) || ours.host() == theirs.host()) {

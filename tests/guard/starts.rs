@@ -56,6 +56,7 @@ fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
     guard.signal(SIGKILL);
     run.finish().stderr_contains("before the command could start; nothing was run").expect_status(71);
     assert!(!server.redis.exists(KEY));
+    assert!(!server.redis.get("job:last").unwrap_or_default().contains(r#""lost""#));
 }
 
 /// `pkill redlock-guard` sends such a signal: until exec, the job's process has the guard's name.

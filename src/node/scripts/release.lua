@@ -47,8 +47,9 @@ else
 end
 if ARGV[3] then
   local record = ARGV[3]
-  -- The value describes the outermost run, so a killed run stores a record only if its token comes first.
-  if record == 'killed' and from == 1 then
+  -- The value describes the outermost run. A killed inner run stores nothing: either its token is not the first, or
+  -- the outermost run has ended and stored its own record.
+  if record == 'killed' and from == 1 and not (records(at.l) or ''):find(facts:match('"since":"[^"]*'), 1, true) then
     local now = redis.call('TIME')
     local head = '{"fencing":%.0f,"ended":%.0f,"killed":true'
     record = string.format(head, at.f and counted() or 0, now[1] * 1000 + math.floor(now[2] / 1000)) .. facts:sub(2)

@@ -10,7 +10,7 @@ use crate::config::{self, loose_password_file};
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{
-    Holder, Key, OuterRuns, Period, Record, RunEnd, Schedule, Tick, TickRecord, Token, Votes,
+    Fingerprint, Holder, Key, OuterRuns, Period, Record, RunEnd, Schedule, Tick, TickRecord, Token, Votes,
 };
 use crate::messages;
 use crate::node::{
@@ -227,7 +227,12 @@ fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(
             succeeded: None,
         };
         let schedule = Schedule::default();
-        let tick_record = TickRecord { tick: Tick::default(), command: 0, holder: holder.clone(), schedule };
+        let tick_record = TickRecord {
+            tick: Tick::default(),
+            command: Fingerprint::default(),
+            holder: holder.clone(),
+            schedule,
+        };
         let records = RunRecords {
             record: Some(record),
             tick_record: Some(FinishedTick { tick_record, ticks: vec![tick], period }),

@@ -1,0 +1,51 @@
+//! Tells command lines apart without storing them, since they may contain secrets.
+
+use serde::{Deserialize, Serialize};
+
+/// Hashes of a command line. Directories are ignored, because a rollout changes `/releases/41/bin/report`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct Fingerprint {
+    /// The hash that older versions compare. It ignores all of `backup >/dev/null` except `null`.
+    command: u64,
+    /// The hash of the arguments split at spaces. Older versions do not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    words: Option<u64>,
+}
+
+impl Fingerprint {
+    pub fn of<'a>(arguments: &(impl Iterator<Item = &'a [u8]> + Clone)) -> Self {
+        let words = arguments.clone().flat_map(|argument| argument.split(u8::is_ascii_whitespace));
+        let words = words.map(|word| word.strip_suffix(b"/").unwrap_or(word));
+        Self { command: hash(arguments.clone()), words: Some(hash(words)) }
+    }
+
+    pub fn differs_from(self, other: Self) -> bool {
+        self.command != other.command
+            || self.words.zip(other.words).is_some_and(|(ours, theirs)| ours != theirs)
+    }
+}
+
+/// Hashes base names with FNV-1a, which gives the same result in every build. Keeps the 53 bits that fit a double.
+fn hash<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
+    let base = |path: &'a [u8]| path.rsplit(|byte| *byte == b'/').next().unwrap_or(path);
+    let bytes = paths.flat_map(|path| base(path).iter().chain(&[0]));
+    bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    }) >> 11
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fingerprint;
+
+    #[test]
+    fn a_fingerprint_ignores_directories_but_not_arguments() {
+        let of = |line: &'static str| Fingerprint::of(&line.split(',').map(str::as_bytes));
+        assert_eq!(of("/releases/41/bin/report,--full"), of("/releases/42/bin/report,--full"));
+        for (one, other) in [("report,--full", "report"), ("ab,c", "a,bc"), ("du,/srv/a/", "du,/srv/b/")] {
+            assert!(of(one).differs_from(of(other)), "{one}");
+        }
+        assert!(!of("report").differs_from(Fingerprint { words: None, ..of("report") }));
+        assert!(of("report").command < 1 << 53);
+    }
+}
