@@ -22,6 +22,7 @@ impl fmt::Display for DurationError {
         match self {
             Self::NoNumber => write!(f, "not a duration"),
             Self::Signed => write!(f, "a duration has no sign"),
+            Self::UnknownUnit(unit) if unit.is_empty() => write!(f, "each number needs a unit"),
             Self::UnknownUnit(unit) => {
                 write!(f, "unknown unit '{}'", crate::escape::escape(unit.as_bytes()))
             }

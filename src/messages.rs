@@ -41,10 +41,7 @@ pub fn how_it_ended(end: &RunEnd) -> String {
 
 /// Returns a hint if the lock has no expiry.
 pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
-    let text = format!(
-        "has no expiry; if its owner is gone: redlock-run release {} --force",
-        escape(key.as_bytes())
-    );
+    let text = format!("it has no expiry; if its owner is gone: redlock-run release --force {key}");
     busy.expires_in.is_none().then(|| hint(&text))
 }
 

@@ -167,3 +167,11 @@ fn acquire_requires_a_ttl_and_release_a_valid_token() {
     run(&server, &["release", KEY]).stderr_contains("--token").expect_status(64);
     run(&server, &["release", "--token", "x", KEY]).stderr_contains("not a token").expect_status(64);
 }
+
+#[test]
+fn a_lock_with_a_star_in_its_name_can_be_released_by_force() {
+    let server = Server::start();
+    server.redis.send(&["SET", "x*", "foreign"]);
+    run(&server, &["release", "--force", "x*"]).stderr_contains("is released").expect_status(0);
+    run(&server, &["release", "--force", "x*"]).stderr_contains("exact name").expect_status(64);
+}

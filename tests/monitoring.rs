@@ -188,3 +188,12 @@ fn a_key_without_runs_is_reported_beside_a_pattern() {
     status(&server, &["--failed", "j*", KEY]).expect_status(0);
     status(&server, &["--failed", "j*", "backup"]).stdout("backup: no run is known\n").expect_status(1);
 }
+
+#[test]
+fn keys_that_resemble_side_keys_or_patterns_are_checked_too() {
+    let server = Server::start();
+    for (key, names) in [("ci:runs:42", &[][..]), ("b[1]", &["b[1]", "z*"])] {
+        Run::on(&server, ["--key", key, "false"]).finish().expect_status(1);
+        status(&server, &[&["--failed"], names].concat()).stdout_contains(key).expect_status(1);
+    }
+}

@@ -1,11 +1,12 @@
 //! Pausing jobs: `acquire` takes many locks at once, and their jobs cannot run until `release`.
 
 use std::thread;
+use std::time::Duration;
 
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::jobs::{KEY, SLEEPS};
-use crate::support::wait::SOON;
+use crate::support::wait::{SOON, stays};
 use crate::support::{Outcome, Run, Running, Server, in_parallel, trials, wait_until};
 
 fn run(server: &Server, args: &[&str]) -> Outcome {
@@ -211,4 +212,29 @@ fn a_lock_that_expires_during_the_wait_for_another_is_taken_again() {
     server.redis.send(&["DEL", "b"]);
     acquire.finish().any_output().stderr_contains("2 locks are held").expect_status(0);
     assert!(server.redis.exists("a") && server.redis.exists("b"));
+}
+
+#[test]
+fn slots_that_were_added_to_a_job_are_paused_too() {
+    for names in [&["imp*"][..], &["import", "report"]] {
+        let server = Server::start();
+        run_each_once(&server, &["import"]);
+        let line = ["-qn", "--slots", "20", "--key", "import", "true"];
+        Run::on(&server, line).env("REDLOCK_RUN_SLOT", "15").finish().expect_status(0);
+        pause(&server, names);
+        run(&server, &line).expect_status(75);
+    }
+}
+
+#[test]
+fn the_release_of_a_pattern_waits_for_redis() {
+    let server = Server::start();
+    run_each_once(&server, &["prod-a"]);
+    let token = pause(&server, &["prod-*"]);
+    let socket = server.dir().join("later");
+    let mut release =
+        Run::without_url(["release", "--token", &token, "prod-*"]).env("REDLOCK_RUN_URL", &socket).spawn();
+    stays("release retries", Duration::from_secs(1), || release.status().is_none());
+    std::os::unix::fs::symlink(server.socket(), socket).expect("a link");
+    release.finish().stderr_contains("released 1 lock").expect_status(0);
 }

@@ -324,3 +324,10 @@ fn an_unreachable_redis_exits_69_instead_of_reporting_free() {
         .stderr_contains("redlock-run: cannot reach Redis")
         .expect_status(69);
 }
+
+#[test]
+fn watch_ends_when_its_reader_has_gone() {
+    let server = Server::start();
+    let watch = Run::of("sh", ["-c", "redlock-run status --watch job | head -1"]);
+    watch.env("REDLOCK_RUN_URL", server.url()).finish().stdout("job\tfree\t-\n").expect_status(0);
+}

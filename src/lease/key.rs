@@ -133,8 +133,8 @@ impl Key {
         let digits = trailing_digits(name);
         let stem = if digits == 0 { name } else { name[..name.len() - digits].strip_suffix(b":")? };
         let lock = side_keys.iter().find_map(|side_key| stem.strip_suffix(side_key.suffix().as_bytes()))?;
-        let is_lock = !lock.is_empty() && Self::lock_of(lock, &SideKey::ALL).is_none();
-        is_lock.then(|| Self(lock.to_vec()))
+        Some(Self(lock.to_vec()))
+            .filter(|key| !lock.is_empty() && reserved_suffix(&key.without_slot().0).is_none())
     }
 
     pub fn as_bytes(&self) -> &[u8] {

@@ -73,7 +73,7 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
             Ok(ExitStatus::Success.into())
         }
         Err((key, NotAcquired::Busy(busy))) => {
-            say(&format!("{}; no lock was taken", messages::held(&key, &busy)));
+            say(&format!("no lock was taken: {}", messages::held(&key, &busy)));
             Ok(ExitStatus::Busy.into())
         }
         Err((_, NotAcquired::Fault(fault))) => Ok(messages::gave_up(&fault, default_url)),

@@ -40,11 +40,6 @@ impl Names {
         self.has_patterns() || self.keys.len() > 1
     }
 
-    /// Returns the key if exactly one was given, and no pattern.
-    pub(super) fn only(&self) -> Option<&Key> {
-        self.keys.first().filter(|_| !self.may_be_several())
-    }
-
     pub(super) fn is_exact(&self, key: &Key) -> bool {
         self.keys.contains(key)
     }
@@ -72,14 +67,17 @@ pub(super) fn find<'a>(
             Err(fault) => return Ok(Err(fault)),
         }
     }
-    let mut counted = BTreeSet::new();
+    if names.may_be_several() {
+        // Listing may be denied. Then `count_slots` still finds the likely slots.
+        let mut slots = list(nodes, b"*:slot:*", interrupt)?.unwrap_or_default();
+        slots.retain(|slot| keys.contains(&slot.without_slot()));
+        keys.extend(slots);
+    }
+    // Ask each slot, since the record of one may be older than the current `--slots`.
     for key in keys.clone().iter().filter(|_| names.may_be_several()) {
-        let lock = key.without_slot();
-        if counted.insert(lock.clone()) {
-            match count_slots(nodes, key, BootTime::NEVER, interrupt)? {
-                Ok(count) => keys.extend((1..=count).map(|number| lock.slot(number))),
-                Err(fault) => return Ok(Err(fault)),
-            }
+        match count_slots(nodes, key, BootTime::NEVER, interrupt)? {
+            Ok(count) => keys.extend((1..=count).map(|number| key.without_slot().slot(number))),
+            Err(fault) => return Ok(Err(fault)),
         }
     }
     Ok(Ok(Matches { keys: keys.into_iter().collect(), unmatched }))

@@ -9,7 +9,7 @@ use crate::exit_status::{Ending, ExitStatus, usage};
 use crate::lease::{Key, Token, Votes};
 use crate::lock::{Released, inspect, release as give_back};
 use crate::messages;
-use crate::node::{Fault, Nodes, delete_lock, pause_for};
+use crate::node::{Fault, Nodes, delete_lock, pause, pause_for};
 use crate::stderr::{flush, say};
 use anyhow::{Context, Result};
 use std::io::{BufRead, IsTerminal};
@@ -19,10 +19,15 @@ use std::time::Duration;
 /// How long to retry while Redis is unreachable. Unlike a run's lock, this one may not expire for hours.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
+const ONE_AT_A_TIME: &str = "--force releases one lock at a time, by its exact name";
+
 pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
     let names = names::read(&args.keys, config::existing_key)?;
     let token = args.token.as_deref().map(config::token).transpose()?;
-    let only = names.only().ok_or_else(|| usage("--force releases one lock at a time, by its exact name"));
+    let only = match args.keys.as_slice() {
+        [name] => config::existing_key(name),
+        _ => Err(usage(ONE_AT_A_TIME)),
+    };
     let (mut nodes, default_url) = config::nodes(&args.server)?;
     let mut signals = UntilSignal::new()?;
     if nodes.unite(&mut signals).is_err() {
@@ -30,7 +35,7 @@ pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
     }
     match token {
         Some(token) => Ok(release_ours(&names, token, &mut nodes, default_url, &mut signals)),
-        None => force(only?, &mut nodes, default_url, &mut signals),
+        None => force(&only?, &mut nodes, default_url, &mut signals),
     }
 }
 
@@ -42,12 +47,21 @@ fn release_ours(
     default_url: bool,
     signals: &mut UntilSignal,
 ) -> Ending {
-    let keys = match names::find(nodes, names, signals) {
-        Ok(Ok(found)) => found.keys,
-        Ok(Err(fault)) => return messages::gave_up(&fault, default_url),
-        Err(_) => return signals.ending(),
-    };
     let until = BootTime::now() + RETRY_FOR;
+    let keys = loop {
+        let fault = match names::find(nodes, names, signals) {
+            Ok(Ok(found)) => break found.keys,
+            Ok(Err(fault)) => fault,
+            Err(_) => return signals.ending(),
+        };
+        if !fault.kind.is_temporary() || BootTime::now() >= until {
+            let text = format!("{}; the locks stay until {}", fault.text, messages::end_of(token));
+            return messages::gave_up(&Fault { text, ..fault }, default_url);
+        }
+        if pause(BootTime::now() + RETRY_FOR / 50, signals).is_err() {
+            return signals.ending();
+        }
+    };
     let (mut released, mut lost) = (0, false);
     for (index, key) in keys.iter().enumerate() {
         match give_back(nodes, key, token, None, until, signals) {
@@ -94,6 +108,7 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
     }
     match found.kind.as_str() {
         "string" => say(&messages::held_by(key, &found.busy)),
+        "none" if key.as_bytes().contains(&b'*') => return Err(usage(ONE_AT_A_TIME).into()),
         "none" => {
             say(&format!("lock {key} is free"));
             return Ok(ExitStatus::Free.into());
@@ -101,7 +116,7 @@ fn force(key: &Key, nodes: &mut Nodes, default_url: bool, signals: &mut UntilSig
         _ if found.is_a_lock() => {
             let fact = format!(
                 "{}; only that tool can free it; nothing was changed",
-                messages::held(key, &found.busy)
+                messages::held_by(key, &found.busy)
             );
             say(&fact);
             return Ok(ExitStatus::NotALock.into());

@@ -14,7 +14,7 @@ mod table;
 mod wanted;
 mod words;
 
-use super::stdout::print;
+use super::stdout::write;
 use crate::cli::StatusArgs;
 use crate::config;
 use crate::exit_status::{Ending, ExitStatus, UserError};
@@ -23,7 +23,7 @@ use crate::messages;
 use anyhow::{Context, Result};
 use checks::Checks;
 use state::{Lock, Standing, json};
-use std::io::IsTerminal;
+use std::io::{ErrorKind, IsTerminal};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 use wanted::Wanted;
@@ -101,7 +101,10 @@ pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
         }
         let (text, status) = view.show(&locks, wanted.is_named(), args.json)?;
         let clear = if clears { "\x1b[H\x1b[J" } else { "" };
-        print(format!("{clear}{text}").as_bytes())?;
+        match write(format!("{clear}{text}").as_bytes()) {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(status.into()),
+            written => written.context("cannot write to standard output")?,
+        }
         match stop.as_ref().map(|stop| stop.recv_timeout(EVERY)) {
             Some(Err(RecvTimeoutError::Timeout)) => {}
             _ => return Ok(status.into()),

@@ -15,8 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 pub(super) enum Wanted {
     /// Exact keys and the value of `--slots`. Without `--slots`, each lock's recorded slot count is used.
     Keys(Vec<Key>, Option<u32>),
-    /// All locks that match one of these patterns. The value of `--slots` is used only if [`Self::resolve`] converts
-    /// this to [`Self::Keys`].
+    /// Patterns, perhaps mixed with exact keys, and the value of `--slots` for those keys.
     Patterns(Vec<Vec<u8>>, Option<u32>),
 }
 
@@ -59,11 +58,11 @@ impl Wanted {
 
     /// Reads the locks and their `side_keys`.
     pub(super) fn find(&self, nodes: &mut Nodes, side_keys: &[SideKey]) -> Result<Vec<Lock>, Fault> {
-        let patterns = match self {
+        let (patterns, given) = match self {
             Self::Keys(keys, given) => {
                 return keys.iter().map(|key| named(nodes, key, *given, side_keys)).collect();
             }
-            Self::Patterns(patterns, _) => patterns,
+            Self::Patterns(patterns, given) => (patterns, *given),
         };
         let mut found = BTreeSet::new();
         for pattern in patterns {
@@ -78,9 +77,13 @@ impl Wanted {
                 .slots
                 .push(inspect_slot(nodes, &key, side_keys)?);
         }
-        let exact = patterns.iter().filter(|name| !name.iter().any(|byte| b"*?[\\".contains(byte)));
+        let exact = patterns.iter().filter(|name| !name.iter().any(|byte| b"*?".contains(byte)));
         for key in exact.filter_map(|name| Key::new(name.clone()).ok()) {
-            locks.insert(key.clone(), named(nodes, &key, None, side_keys)?);
+            let lock = named(nodes, &key, given, side_keys)?;
+            // `job[12]` is a pattern, unless a lock has that name.
+            if !key.as_bytes().contains(&b'[') || lock.slots.iter().any(State::is_known) {
+                locks.insert(key, lock);
+            }
         }
         Ok(locks.into_values().collect())
     }
