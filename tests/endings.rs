@@ -337,3 +337,29 @@ fn a_command_under_timeout_ends_before_the_lock_is_released() {
         assert_eq!(dir.has("clean"), cleans_up);
     }
 }
+
+#[test]
+fn the_job_of_a_nested_run_ends_before_the_outer_lock_is_released() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    dir.script("job", "trap '' TERM; echo $$; exec sleep 600");
+    let script = "redlock-run --key inner sh job; :";
+    let mut run = sh(&server, &["--kill-after", "1s"], script).in_dir(dir.path()).spawn();
+    let job = run.job();
+    run.signal(SIGTERM);
+    assert_held_until_dead(&server, &[job]);
+    run.finish().any_output().expect_signal(SIGTERM);
+}
+
+#[test]
+fn a_clean_up_that_the_script_has_started_gets_no_second_term() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    dir.script(
+        "job",
+        "trap 'sleep 1 && echo >clean; exit' USR1; echo $$ >pid; echo ready; while :; do sleep 0.02; done",
+    );
+    let script = "trap 'kill -USR1 $(cat pid); exit 3' TERM; timeout 1h sh job & wait";
+    let mut run = start_job(&server, &dir, &[], script);
+    run.signal(SIGTERM);
+    run.finish().any_output().expect_status(3);
+    assert!(dir.has("clean"));
+}

@@ -70,7 +70,7 @@ impl JobStatus {
     /// | signal | status | |
     /// |---|---|---|
     /// | any | killed by it, or 128 + its number, as shells report it | yes |
-    /// | HUP | 0 | no: a daemon reads its settings again on HUP, and has ended by itself |
+    /// | HUP | 0 | no: HUP often means "reload", so we assume that the job survived it and later finished normally |
     /// | any | any other | yes, within ten seconds |
     pub(super) fn may_come_of(self, signal: i32, ago: Duration) -> bool {
         match self {

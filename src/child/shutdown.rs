@@ -7,12 +7,13 @@
 //!
 //! | the leader | what else must end | signal to the rest |
 //! |---|---|---|
-//! | exits, or dies of PIPE (`… \| head`) | nothing | |
+//! | exits, or dies of PIPE (`… \| head`) | its group if the job was asked to end, otherwise nothing | |
 //! | dies of HUP, INT, QUIT or TERM | its group | that signal, if only the leader got it |
 //! | dies of any other signal: killed, crashed | its group | TERM, unless the group was already required to end |
 //!
-//! Other groups of the job in the same session, such as the one that timeout(1) creates, must end with it. They get TERM
-//! once their parent has ended. All get KILL after `--kill-after`. A daemon in its own session keeps running.
+//! Whenever the leader's group must end, so must the job's other groups in the same session, such as the one that
+//! timeout(1) creates. They get TERM once their parent has ended. All get KILL after `--kill-after`. A daemon in its
+//! own session keeps running.
 
 use super::end::JobStatus;
 use super::launch::Plan;
@@ -192,7 +193,7 @@ impl Shutdown {
     /// After the leader has ended, checks on the other processes that must end, and kills the rest of the group after
     /// `--kill-after`. Returns when to call it again.
     fn clear_up(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
-        let Some((ended_at, _)) = self.leader_ended else { return BootTime::NEVER };
+        let Some((ended_at, status)) = self.leader_ended else { return BootTime::NEVER };
         let (now, must_end) = (BootTime::now(), self.plan.shared.must_end());
         let (left, kill_at) = if must_end == MustEnd::Tree {
             if now >= self.plan.shared.deadline() {
@@ -204,15 +205,23 @@ impl Shutdown {
             let left = Some(self.left_in_group()).filter(|left| !left.is_empty());
             (left, ended_at + self.plan.policy.kill_after)
         };
-        let Some(left) = left else {
+        let Some(mut left) = left else {
             self.note_ended(must_end, tell);
             return BootTime::NEVER;
         };
-        self.terminate_other_groups(&left);
+        // A leader that handled the signal may have passed it on, and a second TERM could abort the clean-up.
+        if matches!(status, JobStatus::Killed(_)) || now >= ended_at + self.plan.policy.kill_after / 2 {
+            self.terminate_other_groups(&left);
+        }
         if now >= kill_at {
             if !std::mem::replace(&mut self.leftovers_killed, true) {
                 tell(Report::LeftoversKilled);
             }
+            for guard in left.iter().filter(|process| process.is_guard && !process.dead) {
+                let job = ProcessTree::find(guard.pid, 0, &OtherChildren::default());
+                job.send(libc::SIGKILL, None, Spare::Guards);
+            }
+            left.retain(|process| !process.is_guard || now >= kill_at + FOR_GUARDS);
             self.send_to_group(&left, libc::SIGKILL);
             return now + KILL_PAUSE.1;
         }
@@ -253,7 +262,8 @@ impl Shutdown {
             let counts = if process.group == group {
                 mine || group == self.leader
             } else {
-                mine && !process.is_guard && session(process.pid) == session(self.leader)
+                // An orphaned guard is still ending the job of a nested run.
+                mine && (process.is_guard || session(process.pid) == session(self.leader))
             };
             if mine && process.dead && process.pid != self.leader {
                 sys::reap_zombie(process.pid);
@@ -267,7 +277,7 @@ impl Shutdown {
     /// Sends TERM, once, to the orphans outside the leader's group, which no forwarded signal has reached.
     fn terminate_other_groups(&mut self, left: &[Process]) {
         let group = self.group();
-        for process in left.iter().filter(|process| process.group != group && !process.dead) {
+        for process in left.iter().filter(|it| it.group != group && !it.dead && !it.is_guard) {
             let target = if process.group == process.pid { -process.pid } else { process.pid };
             if !self.signalled.contains(&target) && !self.signalled.contains(&-process.group) {
                 self.signalled.push(target);
