@@ -187,6 +187,8 @@ fn a_key_without_runs_is_reported_beside_a_pattern() {
     sh(&server, &[], "true").finish().expect_status(0);
     status(&server, &["--failed", "j*", KEY]).expect_status(0);
     status(&server, &["--failed", "j*", "backup"]).stdout("backup: no run is known\n").expect_status(1);
+    sh(&server, &["--slots", "3"], "false").env("REDLOCK_RUN_SLOT", "2").finish().expect_status(1);
+    status(&server, &["--failed", "j*", KEY]).stdout_contains("exit 1").expect_status(1);
 }
 
 #[test]

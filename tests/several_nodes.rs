@@ -310,9 +310,25 @@ fn a_lock_is_still_held_when_one_of_its_two_nodes_is_down() {
     wait_until("each node has the lock", SOON, || nodes_with_lock(&servers) == 3);
     servers[2].redis.send(&["DEL", KEY]);
     servers[0].kill();
-    run_on(&urls, &["-w", "2s"], "true").finish().stderr_contains("held by").expect_status(75);
+    run_on(&urls, &["-w", "2s"], "true").finish().stderr_contains("on a majority").expect_status(69);
     assert!(servers[1].redis.calls("eval") < 100, "the waiter did not pause between attempts");
     verb(&["status", KEY]).stdout_contains("held").expect_status(0);
     verb(&["release", "--force", KEY]).expect_status(0);
     run_on(&urls, &["-n"], "true").finish().expect_status(0);
+}
+
+#[test]
+fn a_slow_node_gets_the_lock_of_a_later_attempt_too() {
+    let servers = servers(3);
+    for server in &servers {
+        server.redis.send(&["SET", KEY, "foreign"]);
+    }
+    let slow = Proxy::on_port(&servers[2]);
+    slow.set(Mode::HoldReplies);
+    let urls = format!("{} {}", urls(&servers[..2]), slow.url());
+    let options = ["--slots", "2", "--ttl", "1h"];
+    let mut run = run_on(&urls, &options, SLEEPS).env("REDLOCK_RUN_SLOT", "1").spawn();
+    run.job();
+    // The first renewal, which would restore it, is 15 s away.
+    wait_until("the slow node has the lock", SOON / 2, || servers[2].redis.exists("job:slot:2"));
 }

@@ -381,3 +381,10 @@ fn shell_commands_that_end_in_the_same_path_are_told_apart() {
     run("echo backup >/dev/null").expect_status(0);
     run("echo report >/dev/null").stderr_contains("a key of its own").expect_status(78);
 }
+
+#[test]
+fn a_key_without_expiry_does_not_block_ticks_silently() {
+    let server = Server::start();
+    server.redis.send(&["SET", KEY, "foreign"]);
+    sh(&server, &["-n", "--once-per", "1h"], "true").finish().stderr_contains("no expiry").expect_status(75);
+}

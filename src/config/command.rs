@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 /// Where execvp(3) looks when there is no PATH.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
-/// Programs that only run another program. Messages name that program.
+/// Launchers only run another program. Messages name the launched program instead of the launcher.
 const LAUNCHERS: [&str; 7] = ["chronic", "env", "ionice", "nice", "nohup", "systemd-cat", "timeout"];
 
 /// Why a command cannot be started.
@@ -130,8 +130,8 @@ fn check(path: &Path) -> Result<(), CannotRun> {
     }
 }
 
-/// If `command` begins with a launcher, returns the first other word that names an executable file. This skips the
-/// launcher's own arguments, which may contain secrets.
+/// If `command` begins with a launcher, returns the first other word that names an executable file. Only the name of an
+/// executable is returned, because other words may be secrets.
 pub(super) fn launched_program(command: &[OsString]) -> Option<String> {
     let is_launcher = |word: &OsString| LAUNCHERS.contains(&base_name(word).as_str());
     command.first().filter(|first| is_launcher(first))?;

@@ -5,16 +5,22 @@ use serde::{Deserialize, Serialize};
 /// Hashes of a command line. Directories are ignored, because a rollout changes `/releases/41/bin/report`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The hash that older versions compare. It ignores all of `backup >/dev/null` except `null`.
+    /// The hash that older versions compare. It covers only the text after each argument's last slash, which is `null`
+    /// for the argument `'backup >/dev/null'`.
     command: u64,
-    /// The hash of the arguments split at spaces. Older versions do not store it.
+    /// The hash of the arguments split into shell words, with all parts of URLs. Older versions do not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     words: Option<u64>,
 }
 
 impl Fingerprint {
     pub fn of<'a>(arguments: &(impl Iterator<Item = &'a [u8]> + Clone)) -> Self {
-        let words = arguments.clone().flat_map(|argument| argument.split(u8::is_ascii_whitespace));
+        let words =
+            arguments.clone().flat_map(|argument| argument.split(|byte| b" \t\n<>|;&".contains(byte)));
+        let words = words.flat_map(|word| {
+            let is_url = word.windows(3).any(|part| part == b"://");
+            word.split(move |byte| is_url && *byte == b'/')
+        });
         let words = words.map(|word| word.strip_suffix(b"/").unwrap_or(word));
         Self { command: hash(arguments.clone()), words: Some(hash(words)) }
     }
@@ -42,7 +48,13 @@ mod tests {
     fn a_fingerprint_ignores_directories_but_not_arguments() {
         let of = |line: &'static str| Fingerprint::of(&line.split(',').map(str::as_bytes));
         assert_eq!(of("/releases/41/bin/report,--full"), of("/releases/42/bin/report,--full"));
-        for (one, other) in [("report,--full", "report"), ("ab,c", "a,bc"), ("du,/srv/a/", "du,/srv/b/")] {
+        for (one, other) in [
+            ("report,--full", "report"),
+            ("ab,c", "a,bc"),
+            ("a>/dev/null", "b>/dev/null"),
+            ("curl,http://a/cron", "curl,http://b/cron"),
+            ("du,/srv/a/", "du,/srv/b/"),
+        ] {
             assert!(of(one).differs_from(of(other)), "{one}");
         }
         assert!(!of("report").differs_from(Fingerprint { words: None, ..of("report") }));

@@ -110,11 +110,10 @@ impl Holder {
         self.launches.as_ref().unwrap_or(&self.program).as_bytes()
     }
 
-    /// Compares `launches` if both holders have it, and otherwise `program`, since older versions do not store
-    /// `launches`.
+    /// Compares `program`, and also `launches` if both holders have it: older versions do not store it.
     pub fn runs_same_program(&self, other: &Self) -> bool {
         let launched = self.launches.as_ref().zip(other.launches.as_ref());
-        launched.map_or(self.program == other.program, |(ours, theirs)| ours == theirs)
+        self.program == other.program && launched.is_none_or(|(ours, theirs)| ours == theirs)
     }
 
     /// The holder for messages: `ci@runner-7 (pid 4211, deploy.sh)`.

@@ -9,7 +9,8 @@ use crate::node::{
 use std::collections::BTreeSet;
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
-/// `side_keys`. A node that fails counts for any value. If no value has a majority, the type is `none`.
+/// `side_keys`. A node that fails may hold the lock, so it counts as a vote for each value that another node returns.
+/// If no value has a majority, the type is `none`.
 pub fn inspect(
     nodes: &mut Nodes,
     key: &Key,

@@ -35,8 +35,9 @@
 //!   so that one run gets all nodes before the next retries.
 //! - *Fencing tokens.* Each node has its own counter. Before the job starts, `repair` writes the largest number to all
 //!   nodes, so the next holder gets a larger one from any majority.
-//! - *A node that lost its data* replies "not yours". It counts as a "no" until the renewer restores the lock there,
-//!   which needs a majority to still have it. The lock is lost when the "no" votes rule out a majority.
+//! - *A node that lost its data* replies "not yours". That node counts as a "no" until the renewer restores the lock
+//!   there. The renewer does so only while a majority still has the lock. The lock is lost when the "no" votes rule out
+//!   a majority.
 //! - *A hung node* may still execute our request later. The release is sent on the same connection, so it cannot
 //!   overtake that request.
 

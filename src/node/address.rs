@@ -146,7 +146,8 @@ impl Address {
                 ("db", value) => self.database = number(value)?,
                 ("user" | "username", value) => self.credentials.user = Some(decode_text(value)?),
                 ("pass" | "password", value) => self.credentials.password = Some(decode(value)?),
-                // After a password, this may be the rest of it.
+                // Hide the unknown name if the query has a password: the name may be part of a password that contains
+                // `&`.
                 _ if query.contains("pass=") || query.contains("password=") => {
                     return Err(AddressError::Parameter("…".into()));
                 }

@@ -100,7 +100,7 @@ impl Fault {
         Self { hint: Some(hint.into()), ..self }
     }
 
-    /// Redis has granted the lock, but its lease was over before the answer came.
+    /// Redis has granted the lock, but too little of the lease was left to start a job.
     pub fn late(node: &str, ttl: Duration) -> Self {
         let text = format!("the answer came too late for a lease of {}", show(ttl));
         let fault = Self::new(FaultKind::CannotServe, text);
@@ -108,9 +108,9 @@ impl Fault {
         Self { node: node.to_owned(), maybe_done: true, ..fault }
     }
 
-    /// One of several locks was removed by force while we waited for the others.
+    /// One of several locks expired or was deleted before we had taken them all.
     pub fn taken_away(nodes: &str, key: &Key) -> Self {
-        let text = format!("lock {key} was taken away while waiting for the other locks");
+        let text = format!("lock {key} expired or was deleted before all locks were taken");
         Self { node: nodes.to_owned(), ..Self::new(FaultKind::CannotServe, text) }
     }
 

@@ -275,6 +275,14 @@ impl Nodes {
         Fault { node: self.address(index).to_string(), ..Fault::new(FaultKind::Misconfigured, text) }
     }
 
+    /// Sends the winning attempt to the slow nodes from which it was held back.
+    pub(crate) fn note_win(&mut self) {
+        for node in &mut self.nodes {
+            node.connection.has_won = true;
+            node.connection.send(BootTime::now());
+        }
+    }
+
     /// Gives slow nodes a moment to read the release before the program exits.
     pub fn linger(&mut self, interrupt: &mut dyn Interrupt) {
         let limit = BootTime::now() + LINGER;
@@ -303,11 +311,20 @@ impl Nodes {
         key: &Key,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Result<(), Fault>, Interrupted> {
-        let mut left_out = false;
+        let (mut left_out, mut down) = (false, Vec::new());
         for side_key in [None].into_iter().chain(SideKey::ALL.map(Some)) {
-            let answers = self.ask(may_use(key, side_key), BootTime::NEVER, interrupt)?;
-            let is_down = |answer: &&Result<_, Fault>| matches!(answer, Err(f) if f.kind.is_temporary());
-            let has_majority = 2 * answers.iter().flatten().filter(is_down).count() < answers.len();
+            let request = may_use(key, side_key);
+            let answers = if down.is_empty() {
+                self.ask(request, BootTime::NEVER, interrupt)?
+            } else {
+                // Each probe of a hung node would take a whole timeout.
+                let mut round = self.begin_with(request, BootTime::NEVER, |index| !down.contains(&index));
+                self.finish(&mut round, BootTime::NEVER, interrupt, |_| false)?;
+                round.answers
+            };
+            let is_down = |index: &usize| matches!(&answers[*index], Some(Err(f)) if f.kind.is_temporary());
+            down.extend((0..answers.len()).filter(is_down));
+            let has_majority = 2 * down.len() < answers.len();
             for (node, answer) in self.nodes.iter_mut().zip(answers) {
                 let Some(Err(fault)) = answer else { continue };
                 match side_key {

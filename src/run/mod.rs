@@ -184,7 +184,7 @@ fn under_lock(
 /// | the end | counts as this tick's run |
 /// |---|---|
 /// | the command ended by itself, whatever the status or signal | yes |
-/// | it ended after `redlock-run stop`, in any way | yes |
+/// | it ended after `redlock-run stop`, with any status, while the lock was held and the guard was alive | yes |
 /// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
 /// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
 /// | any other: a killed guard, a loss seen before the release, an expired lease, a failed start | no |

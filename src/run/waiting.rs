@@ -186,9 +186,10 @@ impl<'a> Waiting<'a> {
             say(&format!("lock {key} is held by pid {pid}, which started this command\n{hint}"));
             return ExitStatus::Config.into();
         }
-        // With --once-per, a busy lock is no error: another host is running the job.
-        let silent =
-            config.conflict == 0 || config.options.once_per.is_some() && !std::io::stderr().is_terminal();
+        // With --once-per, a busy lock is no error: another host is running the job. A key without
+        // expiry, however, would block every tick.
+        let is_expected = config.options.once_per.is_some() && busy.expires_in.is_some();
+        let silent = config.conflict == 0 || is_expected && !std::io::stderr().is_terminal();
         if config.verbosity == Verbosity::Verbose || config.verbosity == Verbosity::Normal && !silent {
             if config.options.wait_limit == WaitLimit::Once {
                 say(&held(key, busy));

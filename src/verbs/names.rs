@@ -68,12 +68,12 @@ pub(super) fn find<'a>(
         }
     }
     if names.may_be_several() {
-        // Listing may be denied. Then `count_slots` still finds the likely slots.
+        // If this user lacks the right to SCAN, `count_slots` still probes the first `LIKELY_SLOTS` slots.
         let mut slots = list(nodes, b"*:slot:*", interrupt)?.unwrap_or_default();
         slots.retain(|slot| keys.contains(&slot.without_slot()));
         keys.extend(slots);
     }
-    // Ask each slot, since the record of one may be older than the current `--slots`.
+    // Read the slot count from every slot, since some records may have been written before `--slots` was changed.
     for key in keys.clone().iter().filter(|_| names.may_be_several()) {
         match count_slots(nodes, key, BootTime::NEVER, interrupt)? {
             Ok(count) => keys.extend((1..=count).map(|number| key.without_slot().slot(number))),
@@ -103,7 +103,7 @@ fn count_slots(
         let found = match inspect(nodes, &slot, &[SideKey::Last], limit, interrupt)? {
             Ok(found) => found,
             Err(fault) if fault.kind.is_temporary() => return Ok(Err(fault)),
-            // This user may not use slots.
+            // The Redis user has no access to the keys of further slots.
             Err(_) => break,
         };
         let mut running = None;

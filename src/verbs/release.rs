@@ -62,6 +62,7 @@ fn release_ours(
             return signals.ending();
         }
     };
+    let until = BootTime::now() + RETRY_FOR;
     let (mut released, mut lost) = (0, false);
     for (index, key) in keys.iter().enumerate() {
         match give_back(nodes, key, token, None, until, signals) {

@@ -63,7 +63,10 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
     });
     let has_answered = matches!(outcome, Ok(Ending::Code(0 | 1)));
     if has_answered && let Some(count) = first_of_slots(&mut nodes, &key, &mut signals) {
-        say(&format!("lock {key} has {count} slots, and this was the first; the next is {}", key.slot(2)));
+        say(&format!(
+            "lock {key} has {count} slots, and stop applies to the first only; for the next one, run redlock-run stop {}",
+            key.slot(2)
+        ));
     }
     Ok(outcome.unwrap_or_else(|Interrupted| signals.ending()))
 }

@@ -152,13 +152,17 @@ impl<'a> Acquisition<'a> {
             outer_runs: &self.options.outer_runs,
             key: self.options.key(),
         };
+        let waits = self.options.wait_limit != WaitLimit::Once || self.untried > 0;
         match attempt.judge(answers) {
             Verdict::Won(won) => return self.hold(won, interrupt, report),
             Verdict::Busy(busy, index) => self.after_busy(busy, index, interrupt, report)?,
-            Verdict::MaybeBusy(busy, index) if self.waiter.has_lasted(&busy) => {
-                self.after_busy(busy, index, interrupt, report)?;
+            Verdict::MaybeBusy(busy, index) if waits && self.waiter.has_lasted(&busy) => {
+                // Give up with a fault, never silently: the value may be left over from a released lock.
+                let fault = NotAcquired::Fault(Fault::split(&self.nodes.describe(), self.key()));
+                let waited = self.after_busy(busy, index, interrupt, report);
+                waited.map_err(|why| if let NotAcquired::Busy(_) = why { fault } else { why })?;
             }
-            Verdict::MaybeBusy(busy, _) => self.after_split(Some(busy), interrupt)?,
+            Verdict::MaybeBusy(..) => self.after_split(None, interrupt)?,
             Verdict::NotJoined => self.may_take = true,
             Verdict::Split(holder) => self.after_split(holder, interrupt)?,
             Verdict::HeldByUs(at) => {
@@ -203,6 +207,7 @@ impl<'a> Acquisition<'a> {
         interrupt: &mut dyn Interrupt,
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<Option<Held>, NotAcquired> {
+        self.nodes.note_win();
         let lease = self.options.timing.lease(won.since);
         let must_repair = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest.is_some();
         if must_repair && !won.joined {

@@ -89,7 +89,7 @@ impl Attempt<'_> {
                     continue;
                 }
                 Grant::Free => continue,
-                // One such reply is enough: of the majority that stored the record, only one node may have answered.
+                // One such reply is enough, because the other nodes that stored the record may not have answered.
                 Grant::Done(tick_record, requested_at) => return Verdict::Done(tick_record, requested_at),
                 Grant::Outdated(newest) => return Verdict::Outdated(newest),
             }

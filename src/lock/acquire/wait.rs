@@ -24,7 +24,7 @@ const LONGEST_CAP: Duration = Duration::from_secs(5);
 /// How often to retry the other slots when BLPOP can watch only one.
 const OTHER_SLOTS_EVERY: Duration = Duration::from_secs(1);
 
-/// A run that loses a split vote removes its value sooner than this.
+/// A run that loses a split vote usually removes its value within this time, unless it is waiting for a hung node.
 const UNDONE_WITHIN: Duration = Duration::from_millis(100);
 
 pub(super) struct Waiter {
@@ -51,7 +51,7 @@ impl Waiter {
         self.woken_at = None;
     }
 
-    /// Whether this value has been at the key for so long that it must be a held lock, not a competing attempt.
+    /// Whether we have seen this value for so long that it is probably a held lock, not a competing attempt.
     pub(super) fn has_lasted(&mut self, busy: &Busy) -> bool {
         self.seen.take_if(|(value, _)| *value != busy.value);
         let (_, since) = self.seen.get_or_insert_with(|| (busy.value.clone(), BootTime::now()));

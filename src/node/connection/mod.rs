@@ -76,6 +76,8 @@ pub(super) struct Connection {
     wants_to_listen: bool,
     /// Whether a subscription has ever worked here. `None`: none was tried.
     has_listened: Option<bool>,
+    /// A majority has granted a lock, so requests are sent despite a backlog: a slow node needs the lock too.
+    pub(super) has_won: bool,
     state: State,
     /// The request that is sent as soon as the connection is ready.
     outgoing: Option<Outgoing>,
@@ -106,6 +108,7 @@ impl Connection {
             timeouts,
             wants_to_listen: false,
             has_listened: None,
+            has_won: false,
             state: State::Closed,
             outgoing: None,
             unsent: Vec::new(),
@@ -346,11 +349,13 @@ impl Connection {
         Ok(session)
     }
 
-    fn send(&mut self, now: BootTime) {
+    pub(super) fn send(&mut self, now: BootTime) {
         let State::Session(session) = &mut self.state else { return };
-        // If the database cannot be selected, the request must not be sent: it would lock in database 0.
+        // Wait for the reply to SELECT: if it fails, the request would lock in database 0. For the other reason to
+        // wait, see `has_backlog`.
         let must_wait = |outgoing: &&Outgoing| {
-            session.awaits(&Pending::Database) || outgoing.effect == Effect::Sets && session.has_backlog()
+            session.awaits(&Pending::Database)
+                || outgoing.effect == Effect::Sets && !self.has_won && session.has_backlog()
         };
         if let Some(outgoing) = self.outgoing.as_ref().filter(must_wait) {
             self.step.1 = self.step.1.min(outgoing.limit);

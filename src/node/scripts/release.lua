@@ -47,8 +47,8 @@ else
 end
 if ARGV[3] then
   local record = ARGV[3]
-  -- The value describes the outermost run. A killed inner run stores nothing: either its token is not the first, or
-  -- the outermost run has ended and stored its own record.
+  -- The value describes the outermost run. Store nothing if our token is not the first, or if the outermost run has
+  -- already stored its own record.
   if record == 'killed' and from == 1 and not (records(at.l) or ''):find(facts:match('"since":"[^"]*'), 1, true) then
     local now = redis.call('TIME')
     local head = '{"fencing":%.0f,"ended":%.0f,"killed":true'

@@ -79,7 +79,10 @@ impl Wanted {
         }
         let exact = patterns.iter().filter(|name| !name.iter().any(|byte| b"*?".contains(byte)));
         for key in exact.filter_map(|name| Key::new(name.clone()).ok()) {
-            let lock = named(nodes, &key, given, side_keys)?;
+            let mut lock = named(nodes, &key, given, side_keys)?;
+            let mut listed = locks.remove(&key).map(|listed| listed.slots).unwrap_or_default();
+            listed.retain(|slot| lock.slots.iter().all(|known| known.key != slot.key));
+            lock.slots.extend(listed);
             // `job[12]` is a pattern, unless a lock has that name.
             if !key.as_bytes().contains(&b'[') || lock.slots.iter().any(State::is_known) {
                 locks.insert(key, lock);
@@ -105,7 +108,7 @@ fn named(nodes: &mut Nodes, key: &Key, given: Option<u32>, side_keys: &[SideKey]
     while number < count.unwrap_or(if is_unused { LIKELY_SLOTS } else { 1 }) {
         number += 1;
         let slot = match inspect_slot(nodes, &key.slot(number), side_keys) {
-            // This user may not use slots.
+            // The Redis user has no access to the keys of further slots.
             Err(fault) if count.is_none() && !fault.kind.is_temporary() => break,
             slot => slot?,
         };
