@@ -36,10 +36,13 @@ fn a_deleted_key_stops_the_job() {
     assert!(!server.redis.exists(KEY), "the key must not be recreated");
 }
 
+/// Notes TERM, but runs until KILL. The end of the job would cancel the look-up of the new holder.
+const OUTLASTS_THE_REPORT: &str = "trap 'echo bye' TERM; echo $$; while :; do sleep 0.02; done";
+
 #[test]
 fn losing_the_lock_stops_the_job_and_spares_the_new_holder() {
     let server = Server::start();
-    let mut run = start_job(&server, &[], ENDS_CLEANLY);
+    let mut run = start_job(&server, &[], OUTLASTS_THE_REPORT);
     let value =
         r#"{"token":"x","holder":"ci@runner-9","pid":7,"program":"p","since":"2026-11-30T07:02:11Z"}"#;
     server.redis.send(&["SET", KEY, value, "PX", "60000"]);
