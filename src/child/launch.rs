@@ -54,9 +54,7 @@ impl Plan {
         let pid = Pid::from_raw(leader);
         leader > 1 && (self.group == Group::Own || nix::unistd::getpgid(Some(pid)) == Ok(pid))
     }
-}
 
-impl Plan {
     /// The process group in which the leader starts. The command setsid(1) is a special case: as a group leader it would
     /// fork and exit at once. So it starts in the wrapper's group, and creates its own group along with its session.
     pub(super) fn first_group(&self, leader: Pid) -> Pid {

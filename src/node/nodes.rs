@@ -12,7 +12,7 @@ use super::interrupt::{Interrupt, Interrupted, wait};
 use super::requests::{Members, Request, TO_HOLD, may_use};
 use super::rights::acl_line;
 use crate::clock::BootTime;
-use crate::lease::{Key, SideKey};
+use crate::lease::{Key, SideKey, Votes};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -140,7 +140,7 @@ impl Nodes {
 
     /// Whether we may use this side key on a majority of the nodes.
     pub fn may_use(&self, side_key: SideKey) -> bool {
-        2 * self.nodes.iter().filter(|node| node.names.has(side_key)).count() > self.nodes.len()
+        self.nodes.iter().filter(|node| node.names.has(side_key)).count() >= Votes::majority(self.count())
     }
 
     /// Sends a request to every node, as far as that is possible without waiting and without a thread; [`Self::finish`]
@@ -324,7 +324,7 @@ impl Nodes {
             };
             let is_down = |index: &usize| matches!(&answers[*index], Some(Err(f)) if f.kind.is_temporary());
             down.extend((0..answers.len()).filter(is_down));
-            let has_majority = 2 * down.len() < answers.len();
+            let has_majority = answers.len() - down.len() >= Votes::majority(answers.len());
             for (node, answer) in self.nodes.iter_mut().zip(answers) {
                 let Some(Err(fault)) = answer else { continue };
                 match side_key {

@@ -23,7 +23,7 @@ impl Checks {
     pub(super) fn report(&self, locks: &[Lock]) -> String {
         let mut report = String::new();
         for lock in locks {
-            let reasons = self.reasons(lock, lock.is_named, SystemTime::now());
+            let reasons = self.reasons(lock, SystemTime::now());
             if !reasons.is_empty() {
                 let runs = lock.slots.iter().filter_map(running);
                 let reasons: Vec<_> = reasons.into_iter().chain(runs).collect();
@@ -33,7 +33,8 @@ impl Checks {
         report
     }
 
-    fn reasons(&self, lock: &Lock, is_named: bool, now: SystemTime) -> Vec<String> {
+    fn reasons(&self, lock: &Lock, now: SystemTime) -> Vec<String> {
+        let is_named = lock.is_named;
         let runs = lock.slots.iter().filter_map(|slot| slot.last_run.as_ref());
         let last_run = runs.max_by_key(|run| run.record.ended);
         let must_be_known = is_named || last_run.is_some();
