@@ -2,33 +2,23 @@
 //!
 //! Parsing never panics: a negative or too large value is an error.
 
-use std::fmt;
 use std::time::Duration;
 
 /// The maximum, in seconds: a thousand years, small enough to rule out overflows.
 const LONGEST: f64 = 1000.0 * 365.25 * 86_400.0;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// The number is missing or malformed.
+    #[error("not a duration")]
     NoNumber,
+    #[error("a duration has no sign")]
     Signed,
+    #[error("each number needs a unit")]
+    NoUnit,
+    #[error("unknown unit {}", crate::escape::quote(.0.as_bytes()))]
     UnknownUnit(String),
+    #[error("too long")]
     TooLong,
-}
-
-impl fmt::Display for DurationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoNumber => write!(f, "not a duration"),
-            Self::Signed => write!(f, "a duration has no sign"),
-            Self::UnknownUnit(unit) if unit.is_empty() => write!(f, "each number needs a unit"),
-            Self::UnknownUnit(unit) => {
-                write!(f, "unknown unit '{}'", crate::escape::escape(unit.as_bytes()))
-            }
-            Self::TooLong => write!(f, "too long"),
-        }
-    }
 }
 
 /// The hint for every [`DurationError`].
@@ -72,15 +62,13 @@ fn unit(text: &str) -> Result<f64, DurationError> {
         "m" | "min" | "mins" | "minute" | "minutes" => Ok(60.0),
         "h" | "hour" | "hours" => Ok(3600.0),
         "d" | "day" | "days" => Ok(86_400.0),
+        "" => Err(DurationError::NoUnit),
         other => Err(DurationError::UnknownUnit(other.to_owned())),
     }
 }
 
 fn seconds(total: f64) -> Result<Duration, DurationError> {
-    if total > LONGEST {
-        return Err(DurationError::TooLong);
-    }
-    Duration::try_from_secs_f64(total).map_err(|_| DurationError::TooLong)
+    Duration::try_from_secs_f64(total).ok().filter(|_| total <= LONGEST).ok_or(DurationError::TooLong)
 }
 
 /// Formats a duration in its two largest units (`5m12s`, `2d3h`); with one decimal below ten seconds, and in

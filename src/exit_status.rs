@@ -53,7 +53,8 @@ impl From<ExitStatus> for Ending {
 }
 
 /// An error in the command line or the configuration.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{fact}")]
 pub struct UserError {
     pub status: ExitStatus,
     /// The problem, in one line.
@@ -77,11 +78,3 @@ impl UserError {
         Self { hint: Some(escape(hint.into().as_bytes())), ..self }
     }
 }
-
-impl std::fmt::Display for UserError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.fact)
-    }
-}
-
-impl std::error::Error for UserError {}

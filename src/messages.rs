@@ -5,7 +5,7 @@ use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{Holder, Key, Period, RunEnd, TickRecord, Token};
-use crate::node::{Busy, Fault, FaultKind};
+use crate::node::{Busy, Fault, FaultKind, KeyState};
 use crate::stderr::{self, reason};
 use chrono::{DateTime, Local};
 use std::time::{Duration, SystemTime};
@@ -27,6 +27,15 @@ pub fn held_by(key: &Key, busy: &Busy) -> String {
         since.unwrap_or_default(),
         note.unwrap_or_default()
     )
+}
+
+/// Why a key that another tool uses was left alone. `action` is what the user asked for.
+pub fn not_ours(key: &Key, found: &KeyState, action: &str) -> String {
+    if found.is_a_lock() {
+        format!("{}; only that tool can {action} it; nothing was changed", held_by(key, &found.busy))
+    } else {
+        format!("{key} holds a {}, not a lock; nothing was changed", found.kind)
+    }
 }
 
 pub fn how_it_ended(end: &RunEnd) -> String {
@@ -171,5 +180,6 @@ pub const fn status(kind: FaultKind) -> ExitStatus {
         FaultKind::Denied(_) | FaultKind::Untrusted => ExitStatus::Denied,
         FaultKind::NotALock | FaultKind::NotRedis => ExitStatus::NotALock,
         FaultKind::Misconfigured => ExitStatus::Config,
+        FaultKind::Interrupted => ExitStatus::Bug,
     }
 }

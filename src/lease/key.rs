@@ -8,34 +8,21 @@ use std::fmt;
 pub struct Key(Vec<u8>);
 
 /// Why a text cannot be a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// Redis would accept an empty key, but it is almost certainly a mistake.
+    #[error("the key must not be empty")]
     Empty,
     /// Too long to show in a listing.
+    #[error("a key has {LONGEST} bytes at most")]
     TooLong,
     /// The key has stray characters, which the string describes. Another host's key may lack them, giving two locks
     /// instead of one.
+    #[error("the key {0}")]
     Unseen(String),
     /// The key ends like a side key of another lock, whose runs could overwrite or delete it.
-    Reserved {
-        suffix: String,
-        /// The lock whose side key it would be.
-        lock: Vec<u8>,
-    },
-}
-
-impl fmt::Display for KeyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => write!(f, "the key must not be empty"),
-            Self::TooLong => write!(f, "a key has {LONGEST} bytes at most"),
-            Self::Unseen(what) => write!(f, "the key {what}"),
-            Self::Reserved { suffix, lock } => {
-                write!(f, "keys that end in '{suffix}' belong to the lock {}", crate::escape::quote(lock))
-            }
-        }
-    }
+    #[error("keys that end in '{suffix}' belong to the lock {}", crate::escape::quote(.lock))]
+    Reserved { suffix: String, lock: Vec<u8> },
 }
 
 /// Maximum length of a key, in bytes.

@@ -3,9 +3,7 @@
 use super::round::fault_of;
 use crate::clock::BootTime;
 use crate::lease::{Key, Record, SideKey, Votes};
-use crate::node::{
-    Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, Interrupted, KeyState, Members, Nodes, Scan,
-};
+use crate::node::{Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, KeyState, Members, Nodes, Scan};
 use std::collections::BTreeSet;
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
@@ -17,23 +15,23 @@ pub fn inspect(
     side_keys: &[SideKey],
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
-) -> Result<Result<KeyState, Fault>, Interrupted> {
-    let first = inspect_once(nodes, key, side_keys, limit, interrupt)?;
+) -> Result<KeyState, Fault> {
+    let first = inspect_once(nodes, key, side_keys, limit, interrupt);
     if !first.as_ref().is_err_and(|fault| fault.kind == FaultKind::Denied(Denied::Key)) {
-        return Ok(first);
+        return first;
     }
     // The user may lack write permission, access to `K:last`, or both.
     for (reads_only, wants_last) in [(true, true), (false, false), (true, false)] {
         nodes.read_only(reads_only);
         let mut side_keys = side_keys.to_vec();
         side_keys.retain(|side_key| wants_last || *side_key != SideKey::Last);
-        let found = inspect_once(nodes, key, &side_keys, limit, interrupt)?;
+        let found = inspect_once(nodes, key, &side_keys, limit, interrupt);
         if found.is_ok() {
-            return Ok(found);
+            return found;
         }
     }
     nodes.read_only(false);
-    Ok(first)
+    first
 }
 
 fn inspect_once(
@@ -42,7 +40,7 @@ fn inspect_once(
     side_keys: &[SideKey],
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
-) -> Result<Result<KeyState, Fault>, Interrupted> {
+) -> Result<KeyState, Fault> {
     let (mut found, mut faults) = (Vec::new(), Vec::new());
     for answer in nodes.ask(Inspect { key, side_keys }, limit, interrupt)?.into_iter().flatten() {
         match answer {
@@ -53,7 +51,7 @@ fn inspect_once(
     let majority = Votes::majority(nodes.count());
     if faults.len() > nodes.count() - majority {
         let fact = format!("too few nodes answer, {majority} needed");
-        return Ok(Err(fault_of(&fact, nodes.count(), faults)));
+        return Err(fault_of(&fact, nodes.count(), faults));
     }
     // Check all nodes: the one with the newest record may have been down during the last success.
     let succeeded = found.iter().filter_map(|one| one.last.as_ref()?.last_success()).max();
@@ -67,7 +65,7 @@ fn inspect_once(
     let votes = |one: &&KeyState| found.iter().filter(|other| other.is_like(one)).count() + faults.len();
     let shown = found.iter().filter(|one| one.kind != "none" && votes(one) >= majority).max_by_key(votes);
     let shown = shown.cloned().unwrap_or_else(KeyState::nothing);
-    Ok(Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown }))
+    Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown })
 }
 
 /// Lists the recently used locks that match `pattern`. Locks used only with `--no-trace` are not found.
@@ -75,19 +73,20 @@ pub fn list(
     nodes: &mut Nodes,
     pattern: &[u8],
     interrupt: &mut dyn Interrupt,
-) -> Result<Result<BTreeSet<Key>, Fault>, Interrupted> {
+) -> Result<BTreeSet<Key>, Fault> {
     let (mut locks, mut faults) = (BTreeSet::new(), Vec::new());
     nodes.unite(interrupt)?;
     for index in 0..nodes.count() {
-        match list_one(nodes, index, pattern, interrupt)? {
+        match list_one(nodes, index, pattern, interrupt) {
             Ok(found) => locks.extend(found),
+            Err(fault) if fault.kind == FaultKind::Interrupted => return Err(fault),
             Err(fault) => faults.push(fault),
         }
     }
     if faults.len() > nodes.count() - Votes::majority(nodes.count()) {
-        return Ok(Err(fault_of("too few nodes answer", nodes.count(), faults)));
+        return Err(fault_of("too few nodes answer", nodes.count(), faults));
     }
-    Ok(Ok(locks))
+    Ok(locks)
 }
 
 /// The locks of one node; of a cluster, those of all its masters.
@@ -96,7 +95,7 @@ fn list_one(
     index: usize,
     pattern: &[u8],
     interrupt: &mut dyn Interrupt,
-) -> Result<Result<Vec<Key>, Fault>, Interrupted> {
+) -> Result<Vec<Key>, Fault> {
     let cluster = nodes.ask_one(index, Members, BootTime::NEVER, interrupt)?;
     let masters = cluster.map(|cluster| cluster.masters()).unwrap_or_default();
     let mut locks = Vec::new();
@@ -106,17 +105,14 @@ fn list_one(
         }
         let mut cursor = 0;
         loop {
-            match nodes.ask_one(index, Scan { cursor, pattern }, BootTime::NEVER, interrupt)? {
-                Ok((next, found)) => {
-                    locks.extend(found);
-                    cursor = next;
-                }
-                Err(fault) => return Ok(Err(fault)),
-            }
+            let (next, found) =
+                nodes.ask_one(index, Scan { cursor, pattern }, BootTime::NEVER, interrupt)??;
+            locks.extend(found);
+            cursor = next;
             if cursor == 0 {
                 break;
             }
         }
     }
-    Ok(Ok(locks))
+    Ok(locks)
 }

@@ -6,8 +6,8 @@ use super::round::{too_few_answers, votes};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Lease};
 use crate::node::{
-    Answer, Answers, Busy, Extend, Fault, FaultKind, Interrupt, Interrupted, Nodes, Ownership, Repair,
-    Repaired, pause, pause_for,
+    Answer, Answers, Busy, Extend, Fault, FaultKind, Interrupted, Nodes, Ownership, Repair, Repaired, pause,
+    pause_for,
 };
 use crate::threads::spawn_quiet;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -127,7 +127,7 @@ impl Renewer {
             goes_on: self.goes_on,
             publish,
             forgotten: Vec::new(),
-            stop: Stop(Arc::clone(&self.stop)),
+            stop: Arc::clone(&self.stop),
             events: EventSender { sender: self.sender.clone(), event_fd: Arc::clone(&self.event_fd) },
         };
         let started = spawn_quiet("renewer", move || thread.run());
@@ -171,14 +171,6 @@ impl Drop for EventSender {
     }
 }
 
-struct Stop(Arc<EventFd>);
-
-impl Interrupt for Stop {
-    fn fd(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
-    }
-}
-
 struct RenewerThread {
     nodes: Arc<Mutex<Option<Nodes>>>,
     options: LockOptions,
@@ -188,7 +180,7 @@ struct RenewerThread {
     publish: OnExtended,
     /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
     forgotten: Vec<usize>,
-    stop: Stop,
+    stop: Arc<EventFd>,
     events: EventSender,
 }
 
@@ -342,9 +334,9 @@ impl RenewerThread {
         let key = &self.options.slots[self.held.slot];
         let found = inspect(nodes, key, &[], self.held.lease.valid_until, &mut self.stop);
         self.events.send(LeaseEvent::NewOwner(match found {
-            Ok(Ok(found)) if found.kind == "none" => NewOwner::Nobody,
-            Ok(Ok(found)) => NewOwner::Holder(found.busy),
-            Ok(Err(_)) | Err(Interrupted) => NewOwner::Unknown,
+            Ok(found) if found.kind == "none" => NewOwner::Nobody,
+            Ok(found) => NewOwner::Holder(found.busy),
+            Err(_) => NewOwner::Unknown,
         }));
     }
 }

@@ -45,33 +45,24 @@ pub struct Address {
 }
 
 /// Why a text is not an address. Contains nothing that could be a part of a password.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// None of the forms that [`Address::parse`] reads.
+    #[error(
+        "expected a redis://, rediss:// or unix:// URL, host:port, or a path that begins with '/' or '.'"
+    )]
     Form,
-    /// A character that must be encoded.
+    #[error("a raw '{0}' where a URL cannot have one")]
     Raw(char),
-    /// A character that must be encoded, before or after the path of a socket.
+    #[error("a raw '{0}' before or after the path of a socket")]
     RawAtSocket(char),
+    #[error("the host is missing or cannot be read")]
     Host,
+    #[error("the port is not a number from 1 to 65535")]
     Port,
+    #[error("the database is not a number")]
     Database,
-    /// An unknown `?name=`.
+    #[error("unknown parameter '{0}'")]
     Parameter(String),
-}
-
-impl fmt::Display for AddressError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Form => "expected a redis://, rediss:// or unix:// URL, host:port, or a path that begins with '/' or '.'",
-            Self::Raw(c) => return write!(f, "a raw '{c}' where a URL cannot have one"),
-            Self::Host => "the host is missing or cannot be read",
-            Self::Port => "the port is not a number from 1 to 65535",
-            Self::Database => "the database is not a number",
-            Self::Parameter(name) => return write!(f, "unknown parameter '{name}'"),
-            Self::RawAtSocket(c) => return write!(f, "a raw '{c}' before or after the path of a socket"),
-        })
-    }
 }
 
 impl AddressError {

@@ -1,12 +1,13 @@
 //! Why a request to a node has failed, and how the caller must react.
 
+use super::interrupt::Interrupted;
 use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::lease::{Key, SideKey};
-use std::fmt;
 use std::time::Duration;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub struct Fault {
     /// The node's name for messages.
     pub node: String,
@@ -36,6 +37,8 @@ pub enum FaultKind {
     NotRedis,
     /// The settings of this run do not fit this Redis.
     Misconfigured,
+    /// The caller's interrupt came before the answers.
+    Interrupted,
 }
 
 /// What Redis, or a proxy before it, refuses.
@@ -59,9 +62,9 @@ impl FaultKind {
     }
 }
 
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+impl From<Interrupted> for Fault {
+    fn from(_: Interrupted) -> Self {
+        Self::new(FaultKind::Interrupted, "interrupted")
     }
 }
 

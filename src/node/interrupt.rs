@@ -17,6 +17,12 @@ pub trait Interrupt {
     }
 }
 
+impl<T: AsFd> Interrupt for T {
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.as_fd())
+    }
+}
+
 /// Never interrupts. For clean-up, which has a short deadline anyway.
 pub struct Never;
 

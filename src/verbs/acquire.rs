@@ -1,7 +1,7 @@
 //! `acquire`: takes locks that span several steps of a script or CI job, and so outlive this process.
 
-use super::names::{Matches, find, first_of_slots, read};
-use super::signals::UntilSignal;
+use super::client::Client;
+use super::names::{Names, find, first_of_slots, read};
 use super::stdout::write;
 use crate::cli::AcquireArgs;
 use crate::config;
@@ -10,6 +10,7 @@ use crate::exit_status::{Ending, ExitStatus, usage};
 use crate::lease::{Holder, OuterRuns, Timing, Token};
 use crate::lock::{LockOptions, NotAcquired, WaitLimit, acquire_all, give_back};
 use crate::messages;
+use crate::node::{Fault, Interrupted};
 use crate::stderr::say;
 use anyhow::{Context, Result};
 
@@ -24,17 +25,6 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
             "waiting for several locks without a time limit could deadlock with a job that needs two of them";
         return Err(usage(fact).hint("add --wait TIME, or --nonblock").into());
     }
-    let (mut nodes, default_url) = config::nodes(&args.server)?;
-    let mut signals = UntilSignal::new()?;
-    let keys = match find(&mut nodes, &names, &mut signals) {
-        Ok(Ok(Matches { unmatched: Some(pattern), .. })) => {
-            let fact = format!("no lock matches {}", quote(pattern));
-            return Err(usage(fact).hint("redlock-run status lists the known locks").into());
-        }
-        Ok(Ok(found)) => found.keys,
-        Ok(Err(fault)) => return Ok(messages::gave_up(&fault, default_url)),
-        Err(_) => return Ok(signals.ending()),
-    };
     let options = LockOptions {
         slots: Vec::new(),
         first_slot: 0,
@@ -45,41 +35,48 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
         newest: None,
         wait_limit,
     };
+    Client::run(&args.server, |mut client| take(&mut client, &names, &options))
+}
+
+fn take(client: &mut Client, names: &Names, options: &LockOptions) -> Result<ExitStatus> {
+    let (keys, unmatched) = find(client, names)?;
+    if let Some(pattern) = unmatched {
+        let fact = format!("no lock matches {}", quote(pattern));
+        return Err(usage(fact).hint("redlock-run status lists the known locks").into());
+    }
     let mut told = None;
-    let outcome = acquire_all(&mut nodes, &keys, &options, &mut signals, &mut |key, busy| {
+    let outcome = acquire_all(&mut client.nodes, &keys, options, &mut client.signals, &mut |key, busy| {
         if keys.len() > 1 && told.as_ref() != Some(key) {
             say(&format!("waiting: {}", messages::held_by(key, busy)));
             told = Some(key.clone());
         }
     });
-    if default_url && matches!(outcome, Ok(_) | Err((_, NotAcquired::Busy(_)))) {
-        messages::no_redis_named();
+    if matches!(outcome, Ok(_) | Err((_, NotAcquired::Busy(_)))) {
+        client.warn_of_default_url();
     }
     match outcome {
         Ok(token) => {
             let printed = write(format!("{token}\n").as_bytes());
             if printed.is_err() {
                 // Without the token, the caller could not release the locks.
-                give_back(&mut nodes, keys.iter().map(|key| (key, token)));
+                give_back(&mut client.nodes, keys.iter().map(|key| (key, token)));
             }
             printed.context("cannot write to standard output")?;
             if names.may_be_several() {
                 tell(keys.len(), token, names.has_patterns());
-            } else if let Some(count) = first_of_slots(&mut nodes, &keys[0], &mut signals) {
+            } else if let Some(count) = first_of_slots(client, &keys[0]) {
                 let pattern = quote(&[keys[0].as_bytes(), b"*"].concat());
                 let hint = messages::hint(&format!("to hold them all, acquire {pattern} with --wait TIME"));
                 say(&format!("lock {} has {count} slots, and only the first was taken\n{hint}", keys[0]));
             }
-            Ok(ExitStatus::Success.into())
+            Ok(ExitStatus::Success)
         }
         Err((key, NotAcquired::Busy(busy))) => {
             say(&format!("no lock was taken: {}", messages::held(&key, &busy)));
-            Ok(ExitStatus::Busy.into())
+            Ok(ExitStatus::Busy)
         }
-        Err((_, NotAcquired::Fault(fault))) => Ok(messages::gave_up(&fault, default_url)),
-        Err((_, NotAcquired::Interrupted | NotAcquired::Done(..) | NotAcquired::Outdated(_))) => {
-            Ok(signals.ending())
-        }
+        Err((_, NotAcquired::Fault(fault))) => Err(fault.into()),
+        Err(_) => Err(Fault::from(Interrupted).into()),
     }
 }
 

@@ -4,12 +4,9 @@ use crate::child::signal_name;
 use crate::cli::{self, ServerArgs};
 use crate::config;
 use crate::lock::list;
-use crate::node::Interrupt;
 use clap::{Arg, Command, ValueHint};
-use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use std::fmt::Write;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 /// The timeout for listing locks; short, because the user is waiting at the prompt.
@@ -98,26 +95,11 @@ fn locks(beginning: &str) -> Option<String> {
         return None;
     }
     let (mut nodes, _) = config::nodes(&ServerArgs::default()).ok()?;
-    let found = list(&mut nodes, format!("{beginning}*").as_bytes(), &mut Soon::new().ok()?).ok()?.ok()?;
+    let mut timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC).ok()?;
+    timer.set(Expiration::OneShot(QUICK.into()), TimerSetTimeFlags::empty()).ok()?;
+    let found = list(&mut nodes, format!("{beginning}*").as_bytes(), &mut timer).ok()?;
     let names = found.iter().filter_map(|key| std::str::from_utf8(key.as_bytes()).ok());
     Some(names.filter(|name| is_plain(name)).fold(String::new(), |list, name| list + name + "\n"))
-}
-
-/// Interrupts after [`QUICK`].
-struct Soon(TimerFd);
-
-impl Soon {
-    fn new() -> nix::Result<Self> {
-        let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?;
-        timer.set(Expiration::OneShot(TimeSpec::from_duration(QUICK)), TimerSetTimeFlags::empty())?;
-        Ok(Self(timer))
-    }
-}
-
-impl Interrupt for Soon {
-    fn fd(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
-    }
 }
 
 fn options(command: &Command) -> String {

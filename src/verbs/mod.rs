@@ -1,12 +1,12 @@
-//! The subcommands, one module each. They share `names` (lock names and patterns), `signals` and `stdout`.
+//! The subcommands, one module each. They share `names` (lock names and patterns), `client` and `stdout`.
 
 mod acquire;
 mod check;
+mod client;
 mod complete;
 mod manual;
 mod names;
 mod release;
-mod signals;
 mod status;
 mod stdout;
 mod stop;

@@ -1,11 +1,12 @@
 //! The names of locks that a verb takes: exact ones, and patterns that are looked up in Redis.
 
+use super::client::Client;
 use crate::clock::BootTime;
 use crate::config::MOST_SLOTS;
 use crate::exit_status::UserError;
 use crate::lease::{Holder, Key, SideKey};
 use crate::lock::{inspect, list};
-use crate::node::{Fault, Interrupt, Interrupted, Nodes};
+use crate::node::{Fault, Interrupt, Nodes};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -45,49 +46,36 @@ impl Names {
     }
 }
 
-pub(super) struct Matches<'a> {
-    /// Sorted by name.
-    pub(super) keys: Vec<Key>,
-    /// A pattern that matched no lock.
-    pub(super) unmatched: Option<&'a [u8]>,
-}
-
-/// Returns the exact keys together with the locks that match the patterns. Unless a single exact key was given, a lock
-/// with slots is returned with all of them.
-pub(super) fn find<'a>(
-    nodes: &mut Nodes,
-    names: &'a Names,
-    interrupt: &mut dyn Interrupt,
-) -> Result<Result<Matches<'a>, Fault>, Interrupted> {
+/// Returns the exact keys and the locks that match the patterns, sorted by name; and a pattern that matched nothing, if
+/// any. Unless a single exact key was given, a lock with slots is returned with all of them.
+pub(super) fn find<'a>(client: &mut Client, names: &'a Names) -> Result<(Vec<Key>, Option<&'a [u8]>), Fault> {
+    let Client { nodes, signals, .. } = client;
     let (mut keys, mut unmatched) = (names.keys.clone(), None);
     for pattern in &names.patterns {
-        match list(nodes, pattern, interrupt)? {
-            Ok(found) if found.is_empty() => unmatched = Some(pattern.as_slice()),
-            Ok(found) => keys.extend(found),
-            Err(fault) => return Ok(Err(fault)),
+        match list(nodes, pattern, signals)? {
+            found if found.is_empty() => unmatched = Some(pattern.as_slice()),
+            found => keys.extend(found),
         }
     }
     if names.may_be_several() {
         // If this user lacks the right to SCAN, `count_slots` still probes the first `LIKELY_SLOTS` slots.
-        let mut slots = list(nodes, b"*:slot:*", interrupt)?.unwrap_or_default();
+        let mut slots = list(nodes, b"*:slot:*", signals).unwrap_or_default();
         slots.retain(|slot| keys.contains(&slot.without_slot()));
         keys.extend(slots);
-    }
-    // Read the slot count from every slot, since some records may have been written before `--slots` was changed.
-    for key in keys.clone().iter().filter(|_| names.may_be_several()) {
-        match count_slots(nodes, key, BootTime::NEVER, interrupt)? {
-            Ok(count) => keys.extend((1..=count).map(|number| key.without_slot().slot(number))),
-            Err(fault) => return Ok(Err(fault)),
+        // Read the slot count from every slot, since some records may have been written before `--slots` was changed.
+        for key in &keys.clone() {
+            let count = count_slots(nodes, key, BootTime::NEVER, signals)?;
+            keys.extend((1..=count).map(|number| key.without_slot().slot(number)));
         }
     }
-    Ok(Ok(Matches { keys: keys.into_iter().collect(), unmatched }))
+    Ok((keys.into_iter().collect(), unmatched))
 }
 
 /// The number of slots, if `key` is the first of several. It only serves a hint, so slow nodes get little time.
-pub(super) fn first_of_slots(nodes: &mut Nodes, key: &Key, interrupt: &mut dyn Interrupt) -> Option<u32> {
+pub(super) fn first_of_slots(Client { nodes, signals, .. }: &mut Client, key: &Key) -> Option<u32> {
     let limit = BootTime::now() + Duration::from_millis(500);
-    let count = (*key == key.without_slot()).then(|| count_slots(nodes, key, limit, interrupt))?;
-    count.ok()?.ok().filter(|count| *count > 1)
+    let count = (*key == key.without_slot()).then(|| count_slots(nodes, key, limit, signals))?;
+    count.ok().filter(|count| *count > 1)
 }
 
 /// The number of slots of the lock that `key` belongs to, as recorded by a running or finished job.
@@ -96,13 +84,13 @@ fn count_slots(
     key: &Key,
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
-) -> Result<Result<u32, Fault>, Interrupted> {
+) -> Result<u32, Fault> {
     let mut last_held = 1;
     for number in 1..=LIKELY_SLOTS {
         let slot = if number == 1 { key.clone() } else { key.without_slot().slot(number) };
-        let found = match inspect(nodes, &slot, &[SideKey::Last], limit, interrupt)? {
+        let found = match inspect(nodes, &slot, &[SideKey::Last], limit, interrupt) {
             Ok(found) => found,
-            Err(fault) if fault.kind.is_temporary() => return Ok(Err(fault)),
+            Err(fault) if fault.kind.is_temporary() => return Err(fault),
             // The Redis user has no access to the keys of further slots.
             Err(_) => break,
         };
@@ -111,8 +99,8 @@ fn count_slots(
             (running, last_held) = (holder.slots, number);
         }
         if let Some(count) = running.or(found.last.map(|last| last.holder.slots.unwrap_or(1))) {
-            return Ok(Ok(count.clamp(last_held, MOST_SLOTS)));
+            return Ok(count.clamp(last_held, MOST_SLOTS));
         }
     }
-    Ok(Ok(last_held))
+    Ok(last_held)
 }

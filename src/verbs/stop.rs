@@ -3,8 +3,8 @@
 //! It sets a stop flag in the lock's value. The holder sees the flag and signals its job. Each poll sets the flag
 //! again, since a failover or a restored node may have lost it.
 
+use super::client::Client;
 use super::names::first_of_slots;
-use super::signals::UntilSignal;
 use crate::cli::StopArgs;
 use crate::clock::BootTime;
 use crate::config;
@@ -14,7 +14,7 @@ use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{Backoff, Holder, Key, SideKey, Token, Votes, holders_token};
 use crate::lock::inspect;
 use crate::messages;
-use crate::node::{Fault, Interrupted, KeyState, Nodes, pause, request_stop};
+use crate::node::{Fault, KeyState, pause, request_stop};
 use crate::stderr::say;
 use anyhow::Result;
 use std::time::Duration;
@@ -28,54 +28,37 @@ const OUTAGE: Duration = Duration::from_secs(10);
 pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
     let key = config::existing_key(&args.key)?;
     let limit = config::optional_duration("--wait", args.wait.as_deref())?;
-    let (mut nodes, default_url) = config::nodes(&args.server)?;
-    let mut signals = UntilSignal::new()?;
-    let began = BootTime::now();
-    let outcome = inspect_lock(&mut nodes, &key, &mut signals).and_then(|found| match found {
-        Err(fault) => Ok(messages::gave_up(&fault, default_url)),
-        Ok(found) => {
-            if default_url {
-                messages::no_redis_named();
-            }
-            let (token, holder) = match job(&key, &found) {
-                Ok(job) => job,
-                Err(status) => return Ok(status.into()),
-            };
-            let limit = limit.map_or(BootTime::NEVER, |limit| began + limit);
-            let ended = wait_for_end(&mut nodes, &key, token, &holder, limit, &mut signals)?;
-            Ok(match ended {
-                Err(fault) => messages::gave_up(&fault, default_url),
-                Ok(false) => {
-                    say(&format!("it still runs after {}", show(BootTime::now().after(began))));
-                    ExitStatus::Busy.into()
-                }
-                Ok(true) => {
-                    let last =
-                        inspect_lock(&mut nodes, &key, &mut signals)?.ok().and_then(|found| found.last);
-                    let last = last.filter(|last| last.holder.since == holder.since);
-                    let how = last.map(|last| format!(": {}", messages::how_it_ended(&last.end)));
-                    let after = show(BootTime::now().after(began));
-                    say(&format!("it ended after {after}{}", how.unwrap_or_default()));
-                    ExitStatus::Success.into()
-                }
-            })
+    Client::run(&args.server, |mut client| {
+        let status = stop_job(&mut client, &key, limit)?;
+        let is_free = matches!(status, ExitStatus::Success | ExitStatus::Free);
+        if is_free && let Some(count) = first_of_slots(&mut client, &key) {
+            let fact = format!("lock {key} has {count} slots, and stop applies to the first only");
+            say(&format!("{fact}; for the next one, run redlock-run stop {}", key.slot(2)));
         }
-    });
-    let has_answered = matches!(outcome, Ok(Ending::Code(0 | 1)));
-    if has_answered && let Some(count) = first_of_slots(&mut nodes, &key, &mut signals) {
-        say(&format!(
-            "lock {key} has {count} slots, and stop applies to the first only; for the next one, run redlock-run stop {}",
-            key.slot(2)
-        ));
-    }
-    Ok(outcome.unwrap_or_else(|Interrupted| signals.ending()))
+        Ok(status)
+    })
 }
 
-fn inspect_lock(
-    nodes: &mut Nodes,
-    key: &Key,
-    signals: &mut UntilSignal,
-) -> Result<Result<KeyState, Fault>, Interrupted> {
+fn stop_job(client: &mut Client, key: &Key, limit: Option<Duration>) -> Result<ExitStatus, Fault> {
+    let began = BootTime::now();
+    let found = inspect_lock(client, key)?;
+    client.warn_of_default_url();
+    let (token, holder) = match job(key, &found) {
+        Ok(job) => job,
+        Err(status) => return Ok(status),
+    };
+    if !wait_for_end(client, key, token, &holder, limit.map_or(BootTime::NEVER, |limit| began + limit))? {
+        say(&format!("it still runs after {}", show(BootTime::now().after(began))));
+        return Ok(ExitStatus::Busy);
+    }
+    let last = inspect_lock(client, key).ok().and_then(|found| found.last);
+    let last = last.filter(|last| last.holder.since == holder.since);
+    let how = last.map(|last| format!(": {}", messages::how_it_ended(&last.end)));
+    say(&format!("it ended after {}{}", show(BootTime::now().after(began)), how.unwrap_or_default()));
+    Ok(ExitStatus::Success)
+}
+
+fn inspect_lock(Client { nodes, signals, .. }: &mut Client, key: &Key) -> Result<KeyState, Fault> {
     nodes.unite(signals)?;
     inspect(nodes, key, &[SideKey::Last], BootTime::NEVER, signals)
 }
@@ -102,16 +85,7 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
             Some(token) => return Ok((token, holder)),
             None => (messages::held_by(key, &found.busy), ExitStatus::NotALock),
         },
-        _ if found.is_a_lock() => (
-            format!(
-                "{}; only that tool can end it; nothing was changed",
-                messages::held_by(key, &found.busy)
-            ),
-            ExitStatus::NotALock,
-        ),
-        (other, _) => {
-            (format!("{key} holds a {other}, not a lock; nothing was changed"), ExitStatus::NotALock)
-        }
+        _ => (messages::not_ours(key, found, "end"), ExitStatus::NotALock),
     };
     say(&fact);
     Err(status)
@@ -119,13 +93,12 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
 
 /// Repeats the stop request until the run has released or lost its lock. Returns `false` if `limit` passes first.
 fn wait_for_end(
-    nodes: &mut Nodes,
+    Client { nodes, signals, .. }: &mut Client,
     key: &Key,
     token: Token,
     holder: &Holder,
     limit: BootTime,
-    signals: &mut UntilSignal,
-) -> Result<Result<bool, Fault>, Interrupted> {
+) -> Result<bool, Fault> {
     let (began, mut between) =
         (BootTime::now(), Backoff::new(Duration::from_millis(50), Duration::from_secs(1)));
     let (mut asked, mut hinted, mut answered) = (false, false, began);
@@ -144,17 +117,17 @@ fn wait_for_end(
         }
         let (now, majority) = (BootTime::now(), Votes::majority(nodes.count()));
         if ended > nodes.count() - majority {
-            return Ok(Ok(true));
+            return Ok(true);
         }
         if running + ended >= majority {
             answered = now;
         } else if let Some(fault) = faults.into_iter().next()
             && (!fault.kind.is_temporary() || now.after(answered) >= OUTAGE)
         {
-            return Ok(Err(fault));
+            return Err(fault);
         }
         if now >= limit {
-            return Ok(Ok(false));
+            return Ok(false);
         }
         if now.after(began) >= SLOW && !std::mem::replace(&mut hinted, true) {
             let host = escape(holder.host().as_bytes());

@@ -42,9 +42,7 @@ impl Wanted {
             && let [name] = patterns.as_slice()
             && !name.contains(&b'*')
             && let Ok(key) = Key::new(name.clone())
-            && list(nodes, name, &mut Never)
-                .expect("not interruptible")
-                .is_ok_and(|found| found.iter().all(|one| *one == key))
+            && list(nodes, name, &mut Never).is_ok_and(|found| found.iter().all(|one| *one == key))
         {
             return Self::Keys(vec![key], *slots);
         }
@@ -66,7 +64,7 @@ impl Wanted {
         };
         let mut found = BTreeSet::new();
         for pattern in patterns {
-            found.extend(list(nodes, pattern, &mut Never).expect("not interruptible")?);
+            found.extend(list(nodes, pattern, &mut Never)?);
         }
         let mut locks = BTreeMap::new();
         for key in found {
@@ -93,7 +91,7 @@ impl Wanted {
 }
 
 fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fault> {
-    let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never).expect("not interruptible")?;
+    let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never)?;
     Ok(State::new(key.clone(), found))
 }
 
