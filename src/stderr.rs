@@ -38,13 +38,7 @@ pub fn reason(error: &std::io::Error) -> String {
 
 /// Queues a message of one or more lines. Adds the prefix and a newline to each.
 pub fn say(text: &str) {
-    let mut lines = String::new();
-    for line in text.lines() {
-        lines.push_str(PREFIX);
-        lines.push_str(line);
-        lines.push('\n');
-    }
-    send(Item::Lines(lines));
+    send(Item::Lines(text.lines().flat_map(|line| [PREFIX, line, "\n"]).collect()));
 }
 
 /// Shows a line that the next message overwrites (the state of a wait). Only for a terminal.

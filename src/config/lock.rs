@@ -1,6 +1,8 @@
 //! Lock settings shared by runs and verbs: key, TTL, holder and wait limit.
 
-use super::values::{Result, bare, environment_duration, option_duration, optional_duration, variable};
+use super::values::{
+    Result, bare, environment_duration, exclude, option_duration, optional_duration, variable,
+};
 use crate::cli::incomplete;
 use crate::escape::quote;
 use crate::exit_status::{UserError, contradiction, usage};
@@ -17,9 +19,7 @@ const DEFAULT_TTL: Duration = Duration::from_secs(30);
 pub const MOST_SLOTS: u32 = 1000;
 
 pub fn key(given: Option<&OsStr>) -> Result<Key> {
-    let Some(given) = given else {
-        return Err(incomplete("no lock is named"));
-    };
+    let given = given.ok_or_else(|| incomplete("no lock is named"))?;
     Key::new(given.as_bytes().to_vec()).map_err(|error| not_a_key(given, &error))
 }
 
@@ -56,36 +56,24 @@ pub fn note(given: Option<&OsStr>) -> Option<String> {
 }
 
 pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
-    let variable = variable("REDLOCK_RUN_TTL");
-    let range = |name: &str, ttl: Duration| {
-        (SHORTEST_TTL..=LONGEST_TTL)
-            .contains(&ttl)
-            .then_some(ttl)
-            .ok_or(format!("{name}: a TTL is 100ms to 24h"))
+    let in_range = |name: &str, text: &OsStr, ttl| {
+        let fact = || format!("{name} {}: a TTL is 100ms to 24h", quote(text.as_bytes()));
+        (SHORTEST_TTL..=LONGEST_TTL).contains(&ttl).then_some(ttl).ok_or_else(fact)
     };
-    match (given, variable) {
-        (Some(text), _) => {
-            let ttl = option_duration("--ttl", text)?;
-            let hint = format!("to limit how long a command runs: -- timeout {} COMMAND", text.display());
-            range(&format!("--ttl {}", quote(text.as_bytes())), ttl).map_err(|fact| usage(fact).hint(hint))
-        }
-        (None, Some(text)) => {
-            let ttl = environment_duration("REDLOCK_RUN_TTL", &text)?;
-            range(&format!("REDLOCK_RUN_TTL {}", quote(text.as_bytes())), ttl).map_err(contradiction)
-        }
-        (None, None) => Ok(DEFAULT_TTL),
+    if let Some(text) = given {
+        let ttl = option_duration("--ttl", text)?;
+        let hint = || format!("to limit how long a command runs: -- timeout {} COMMAND", text.display());
+        return in_range("--ttl", text, ttl).map_err(|fact| usage(fact).hint(hint()));
     }
+    let Some(text) = variable("REDLOCK_RUN_TTL") else { return Ok(DEFAULT_TTL) };
+    in_range("REDLOCK_RUN_TTL", &text, environment_duration("REDLOCK_RUN_TTL", &text)?).map_err(contradiction)
 }
 
 pub fn wait_limit(nonblock: bool, wait: Option<&OsStr>, once_per: Option<Period>) -> Result<WaitLimit> {
     let given = optional_duration("--wait", wait)?;
     if nonblock {
-        return match given {
-            Some(wait) if !wait.is_zero() => {
-                Err(contradiction("--nonblock and --wait contradict").hint("give one of them"))
-            }
-            _ => Ok(WaitLimit::Once),
-        };
+        exclude("--nonblock", &[("--wait", given.is_some_and(|wait| !wait.is_zero()))])?;
+        return Ok(WaitLimit::Once);
     }
     let limit = match given {
         // Wait for up to one period, to take over if the host that runs this tick dies.

@@ -3,7 +3,7 @@
 use super::command::{base_name, check_command, launched_program};
 use super::lock::{holder, key, note, slots, ttl, wait_limit};
 use super::server::nodes;
-use super::values::{Result, optional_duration, variable};
+use super::values::{Result, exclude, optional_duration, variable};
 use crate::child::signal_number;
 use crate::cli::{OutputArgs, RunArgs, incomplete};
 use crate::duration::show;
@@ -127,12 +127,10 @@ fn command(args: &RunArgs) -> Result<Vec<OsString>> {
 }
 
 fn verbosity(args: &OutputArgs) -> Result<Verbosity> {
-    match (args.quiet, args.verbose) {
-        (true, true) => Err(contradiction("--quiet and --verbose contradict").hint("give one of them")),
-        (true, false) => Ok(Verbosity::Quiet),
-        (false, true) => Ok(Verbosity::Verbose),
-        (false, false) => Ok(Verbosity::Normal),
+    if args.quiet {
+        return exclude("--quiet", &[("--verbose", args.verbose)]).map(|()| Verbosity::Quiet);
     }
+    Ok(if args.verbose { Verbosity::Verbose } else { Verbosity::Normal })
 }
 
 /// Returns the period, and whether `--once-per` is ignored because the command was typed on a terminal: a manual run
@@ -146,10 +144,7 @@ fn once_per(args: &RunArgs) -> Result<(Option<Period>, bool)> {
             usage("--once-per: a period is one second at least").hint("as in --once-per 5m for */5 * * * *")
         );
     }
-    if args.slots.is_some() || args.no_trace {
-        let other = if args.no_trace { "--no-trace" } else { "--slots" };
-        return Err(contradiction(format!("--once-per and {other} contradict")).hint("give one of them"));
-    }
+    exclude("--once-per", &[("--no-trace", args.no_trace), ("--slots", args.slots.is_some())])?;
     let by_hand = is_typed();
     Ok(((!by_hand).then(|| Period::new(period)), by_hand))
 }
@@ -161,27 +156,18 @@ fn splay(args: &RunArgs, once_per: Option<Period>) -> Result<Duration> {
         return Err(contradiction("--splay without --once-per")
             .hint("add --once-per, or every host still runs the command, only at a different time"));
     }
-    match once_per {
-        Some(period) if splay > period.length() / 4 => Err(contradiction(format!(
-            "--splay: at most {} (a quarter of the period)",
-            show(period.length() / 4)
-        ))
-        .hint("with a longer delay the job could run into the next tick")),
-        Some(_) => Ok(splay),
-        None => Ok(Duration::ZERO),
+    let Some(longest) = once_per.map(|period| period.length() / 4) else { return Ok(Duration::ZERO) };
+    if splay > longest {
+        return Err(contradiction(format!("--splay: at most {} (a quarter of the period)", show(longest)))
+            .hint("with a longer delay the job could run into the next tick"));
     }
+    Ok(splay)
 }
 
 fn newest(args: &RunArgs) -> Result<Option<u64>> {
     let Some(text) = &args.newest else { return Ok(None) };
-    let others = [
-        ("--slots", args.slots.is_some()),
-        ("--once-per", args.once_per.is_some()),
-        ("--no-trace", args.no_trace),
-    ];
-    if let Some((other, _)) = others.iter().find(|(_, given)| *given) {
-        return Err(contradiction(format!("--newest and {other} contradict")).hint("give one of them"));
-    }
+    let (slots, once_per) = (args.slots.is_some(), args.once_per.is_some());
+    exclude("--newest", &[("--slots", slots), ("--once-per", once_per), ("--no-trace", args.no_trace)])?;
     let is_digits = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
     let number = text.to_str().filter(is_digits).and_then(|text| text.parse().ok());
     number.filter(|number| *number < LARGEST_NUMBER).map(Some).ok_or_else(|| {

@@ -130,23 +130,17 @@ struct Servers {
 /// Returns the unparsed addresses and their source, plus the file's other settings if that source is the file.
 fn named(args: &ServerArgs, files: &mut Files) -> Result<(Vec<Given>, Source, Settings)> {
     let by_variable = |name| variable(name).map(|value| Given::by(name, value));
-    let nothing = Settings::default;
     if !args.url.is_empty() {
         let given = args.url.iter().map(|value| Given::by("--url", bare(value)));
-        return Ok((given.collect(), Source::Option, nothing()));
+        return Ok((given.collect(), Source::Option, Settings::default()));
     }
-    if let Some(given) = by_variable(URL) {
-        return Ok((vec![given], Source::Environment, nothing()));
-    }
-    let settings = settings::read(files)?;
-    if let Some(given) = settings.get(URL) {
+    // A file without an address has no other settings either.
+    let settings = if variable(URL).is_some() { Settings::default() } else { settings::read(files)? };
+    if let Some(given) = by_variable(URL).or_else(|| settings.get(URL)).or_else(|| by_variable("REDIS_URL")) {
         return Ok((vec![given], Source::Environment, settings));
     }
-    if let Some(given) = by_variable("REDIS_URL") {
-        return Ok((vec![given], Source::Environment, nothing()));
-    }
     check_that_no_name_was_lost()?;
-    Ok((vec![Given::by("", DEFAULT_URL.into())], Source::Default, nothing()))
+    Ok((vec![Given::by("", DEFAULT_URL.into())], Source::Default, settings))
 }
 
 fn addresses(args: &ServerArgs, files: &mut Files) -> Result<Servers> {

@@ -6,7 +6,7 @@
 
 use crate::duration::{self, DurationError};
 use crate::escape::quote;
-use crate::exit_status::{ExitStatus, UserError, usage};
+use crate::exit_status::{ExitStatus, UserError, contradiction, usage};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
@@ -104,6 +104,12 @@ pub(super) fn password(value: Vec<u8>) -> Option<Vec<u8>> {
     let (first, last) = (lines.iter().position(says)?, lines.iter().rposition(says)?);
     let text = lines[first..=last].join(&b'\n');
     Some(text.strip_suffix(b"\r").unwrap_or(&text).to_vec())
+}
+
+/// Refuses `option` together with the first of `others` that is given.
+pub(super) fn exclude(option: &str, others: &[(&str, bool)]) -> Result<()> {
+    let Some((other, _)) = others.iter().find(|(_, given)| *given) else { return Ok(()) };
+    Err(contradiction(format!("{option} and {other} contradict")).hint("give one of them"))
 }
 
 pub(super) fn option_duration(name: &str, text: &OsStr) -> Result<Duration> {

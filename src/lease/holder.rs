@@ -17,28 +17,25 @@ pub const LONGEST_NOTE: usize = 200;
 const LONGEST_NAME: usize = 64;
 
 /// The holder of a lock, as stored in its value. The command's arguments are omitted because they may contain secrets.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(default)]
 pub struct Holder {
     /// `user@host`.
-    #[serde(default)]
     pub holder: String,
     /// The wrapper's process id on that host.
-    #[serde(default)]
     pub pid: u32,
     /// Base name of the command.
-    #[serde(default)]
     pub program: String,
     /// Base name of the program that a launcher runs: `backup` in `timeout 1h backup`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub launches: Option<String>,
     /// When the lock was acquired, by the holder's clock: RFC 3339 in UTC.
-    #[serde(default)]
     pub since: String,
     /// What the user gave with `--note`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     /// What the user gave with `--slots`, if that is more than one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<u32>,
     /// The TTL of a lock that is not renewed (`redlock-run acquire`). Stored only as the expiry time in the token.
     #[serde(skip)]
@@ -67,11 +64,8 @@ impl Holder {
             holder: format!("{}@{}", cut(user, LONGEST_NAME), cut(host, LONGEST_NAME)),
             pid,
             program: cut(program, LONGEST_NAME),
-            launches: None,
-            since: String::new(),
             note: note.map(|note| cut(note, LONGEST_NOTE)),
-            slots: None,
-            lasts: None,
+            ..Self::default()
         }
     }
 

@@ -69,10 +69,7 @@ impl Timing {
     /// the grace is then min(`kill_after`, ttl/2), zero meaning TERM and KILL together; without it
     /// min(5 s, ttl/4).
     pub fn new(ttl: Duration, kill_after: Option<Duration>) -> Self {
-        let grace = match kill_after {
-            Some(grace) => grace.min(ttl / 2),
-            None => LONGEST_GRACE.min(ttl / 4),
-        };
+        let grace = kill_after.map_or(LONGEST_GRACE.min(ttl / 4), |grace| grace.min(ttl / 2));
         Self { ttl, grace, longest_renewal: LONGEST_RENEWAL }
     }
 

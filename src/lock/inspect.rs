@@ -3,7 +3,7 @@
 use super::round::fault_of;
 use crate::clock::BootTime;
 use crate::lease::{Key, Record, SideKey, Votes};
-use crate::node::{Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, KeyState, Members, Nodes, Scan};
+use crate::node::{Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, KeyState, MEMBERS, Nodes, Scan};
 use std::collections::BTreeSet;
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
@@ -96,7 +96,7 @@ fn list_one(
     pattern: &[u8],
     interrupt: &mut dyn Interrupt,
 ) -> Result<Vec<Key>, Fault> {
-    let cluster = nodes.ask_one(index, Members, BootTime::NEVER, interrupt)?;
+    let cluster = nodes.ask_one(index, MEMBERS, BootTime::NEVER, interrupt)?;
     let masters = cluster.map(|cluster| cluster.masters()).unwrap_or_default();
     let mut locks = Vec::new();
     for master in 0..masters.len().max(1) {

@@ -41,8 +41,8 @@ pub use hash_slot::side_key_in_cluster;
 pub use interrupt::{Interrupt, Interrupted, Never, pause, pause_for};
 pub use nodes::{Answers, Nodes, Round};
 pub use requests::{
-    Acquire, AwaitRelease, Busy, Extend, Facts, FinishedTick, Grant, Info, Inspect, KeyNames, KeyState,
-    Members, NEEDED, Order, Ownership, Release, Repair, Repaired, Request, RunRecords, Scan, Woken,
+    Acquire, AwaitRelease, Busy, Extend, Facts, FinishedTick, Grant, INFO, Inspect, KeyNames, KeyState,
+    MEMBERS, NEEDED, Order, Ownership, Question, Release, Repair, Repaired, Request, RunRecords, Scan, Woken,
     delete_lock, erase, pass_on, put_back, request_stop, run_alone,
 };
 pub use sentinel::Sentinels;

@@ -9,7 +9,7 @@ use super::connection::{Access, Renewal, Timeouts};
 use super::exchange::{Answer, Node};
 use super::fault::{Denied, Fault, FaultKind};
 use super::interrupt::{Interrupt, Interrupted, wait};
-use super::requests::{Members, Request, TO_HOLD, may_use};
+use super::requests::{MEMBERS, Request, TO_HOLD, may_use};
 use super::rights::acl_line;
 use crate::clock::BootTime;
 use crate::lease::{Key, SideKey, Votes};
@@ -236,7 +236,7 @@ impl Nodes {
             return Ok(());
         }
         let until = BootTime::now() + MEMBERS_TIMEOUT;
-        let mut round = self.begin(Members, until);
+        let mut round = self.begin(MEMBERS, until);
         self.finish(&mut round, until, interrupt, |_| false)?;
         let clusters = round.answers.into_iter().map(|answer| Some(answer?.ok()?.reply));
         let mut nodes: Vec<(Node, Option<Cluster>)> = self.nodes.drain(..).zip(clusters).collect();

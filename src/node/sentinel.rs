@@ -8,11 +8,11 @@ use super::connection::{Access, FindMaster, Place, Timeouts, resolve};
 use super::fault::{Denied, Fault, FaultKind};
 use super::interrupt::Never;
 use super::nodes::{Answers, Nodes};
-use super::requests::{Facts, KeyNames, Request, parse};
+use super::requests::{Facts, Question, parse};
 use crate::clock::BootTime;
 use crate::escape::escape;
-use crate::lease::{Key, Votes};
-use redis::{Cmd, Value};
+use crate::lease::Votes;
+use redis::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ fn ask<R, T>(
     read: fn(Value) -> Result<R, Fault>,
     judge: impl Fn(&Answers<R>) -> Option<T>,
 ) -> Result<T, Fault> {
-    let mut round = nodes.begin(Question { words, read }, BootTime::NEVER);
+    let mut round = nodes.begin(Question { command: &["sentinel"], words, read }, BootTime::NEVER);
     let _ = nodes.finish(&mut round, BootTime::NEVER, &mut Never, |answers| judge(answers).is_some());
     judge(&round.answers).ok_or_else(|| {
         let mut faults: Vec<Fault> = round.answers.into_iter().flatten().filter_map(Result::err).collect();
@@ -135,27 +135,6 @@ const SILENT_REPLICA: u64 = 5000;
 
 /// A master that has answered within this time, in milliseconds, is not cut off. Sentinels ping every second.
 const SILENT_MASTER: u64 = 3000;
-
-struct Question<'a, T> {
-    words: &'a [&'a str],
-    read: fn(Value) -> Result<T, Fault>,
-}
-
-impl<T> Request for Question<'_, T> {
-    type Reply = T;
-
-    fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
-        redis::cmd("SENTINEL").arg(self.words).take()
-    }
-
-    fn read(&self, reply: Value) -> Result<T, Fault> {
-        (self.read)(reply)
-    }
-
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (Key::any(), &["sentinel"])
-    }
-}
 
 /// For how long a server has not answered the Sentinel, in milliseconds.
 fn silence(server: &Facts) -> u64 {

@@ -15,7 +15,7 @@ use crate::cli::RunArgs;
 use crate::clock::BootTime;
 use crate::config::{RunConfig, Verbosity};
 use crate::exit_status::{Ending, ExitStatus, NOT_NOW, UserError};
-use crate::lease::{Holder, Record, RunEnd, Schedule, Tick, TickRecord, Token};
+use crate::lease::{Holder, Record, RunEnd, Token};
 use crate::lock::{Acquisition, Held, LockOptions, Released, Renewer, RenewerFds, release};
 use crate::messages;
 use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, pause};
@@ -58,14 +58,9 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
     let announce = |token: Token| shared.set_token(token.into());
     let mut waiting = Waiting::new(&config);
     // Send the request first, so that forking the guard overlaps with the round trip. There is still only one thread.
-    let acquisition = Acquisition::begin(&mut nodes, &config.options, &announce);
-    let prepared = match Prepared::new(shared, config.argv, policy, release_lock) {
-        Ok(prepared) => prepared,
-        Err(error) => {
-            acquisition.abandon();
-            return Err(refused(error));
-        }
-    };
+    let mut acquisition = Acquisition::begin(&mut nodes, &config.options, &announce);
+    let prepared = Prepared::new(shared, config.argv, policy, release_lock);
+    let prepared = prepared.inspect_err(|_| acquisition.leave()).map_err(refused)?;
     if config.by_hand && config.verbosity > Verbosity::Quiet {
         let fact = "--once-per is ignored on a terminal";
         say(&format!("{fact}: the command runs now, and the scheduled run still takes place"));
@@ -205,13 +200,7 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
     let hands_over = end.stop_requested || end.status == Some(JobStatus::Exited(NOT_NOW));
     let counts = by_itself && (report.stop_signal_sent || !hands_over);
     let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
-        // `tick` is a placeholder: each node has its own clock, and gets its value from `ticks`.
-        tick_record: TickRecord {
-            tick: Tick::default(),
-            command: config.fingerprint,
-            holder: holder.clone(),
-            schedule: Schedule::default(),
-        },
+        command: config.fingerprint,
         ticks: held.ticks.clone(),
         period,
     });

@@ -23,7 +23,7 @@ use redlock_run::clock::BootTime;
 use redlock_run::config::Settings;
 use redlock_run::lease::{Holder, Key, OuterRuns, Period, SideKey, Token};
 use redlock_run::node::{
-    Acquire, Address, AwaitRelease, Extend, Info, Inspect, Members, Release, Request, Scan,
+    Acquire, Address, AwaitRelease, Extend, INFO, Inspect, MEMBERS, Release, Request, Scan,
     side_key_in_cluster,
 };
 use redlock_run::{duration, escape};
@@ -100,8 +100,8 @@ fn reply(bytes: &[u8]) {
     read(&Inspect { key: &key, side_keys: &[] }, &reply);
     read(&Scan { cursor: 0, pattern: b"*" }, &reply);
     read(&AwaitRelease { slots: &slots, longest: ttl }, &reply);
-    read(&Members, &reply);
-    read(&Info, &reply);
+    read(&MEMBERS, &reply);
+    read(&INFO, &reply);
 }
 
 fn read<R: Request>(request: &R, reply: &Value) {

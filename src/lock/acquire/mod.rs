@@ -12,7 +12,7 @@ use crate::node::{
     Acquire, Answers, Busy, Denied, Fault, FaultKind, Grant, Interrupt, Interrupted, Never, Nodes, Release,
     Round, pause,
 };
-use repair::{Repairing, repair};
+use repair::repair;
 use std::time::{Duration, SystemTime};
 use verdict::{Attempt, Verdict, Won, may_hold};
 use wait::Waiter;
@@ -118,13 +118,9 @@ impl<'a> Acquisition<'a> {
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<Held, NotAcquired> {
         loop {
-            match self.conclude(interrupt, report) {
-                Ok(Some(held)) => return Ok(held),
-                Ok(None) => self.ask_again(),
-                Err(reason) => {
-                    self.leave();
-                    return Err(reason);
-                }
+            match self.conclude(interrupt, report).inspect_err(|_| self.leave())? {
+                Some(held) => return Ok(held),
+                None => self.ask_again(),
             }
         }
     }
@@ -175,10 +171,7 @@ impl<'a> Acquisition<'a> {
             Verdict::NamedTwice(index) => {
                 self.after_fault(self.nodes.named_twice(index), interrupt, report)?;
             }
-            Verdict::Done(tick_record, requested_at) => {
-                return Err(NotAcquired::Done(tick_record, requested_at));
-            }
-            Verdict::Outdated(newest) => return Err(NotAcquired::Outdated(newest)),
+            Verdict::Needless(reason) => return Err(reason),
             Verdict::Fault(fault) => self.after_fault(fault, interrupt, report)?,
         }
         Ok(None)
@@ -214,15 +207,9 @@ impl<'a> Acquisition<'a> {
             let limit = lease.term_at.min(self.answer_due());
             let (key, value) = (self.key(), &self.value);
             match repair(self.nodes, self.options, key, value, won.fencing, limit, interrupt)? {
-                Repairing::Done => {}
-                Repairing::NotOurs => {
-                    self.after_split(None, interrupt)?;
-                    return Ok(None);
-                }
-                Repairing::Fault(fault) => {
-                    self.after_fault(fault, interrupt, report)?;
-                    return Ok(None);
-                }
+                Ok(true) => {}
+                Ok(false) => return self.after_split(None, interrupt).map(|()| None),
+                Err(fault) => return self.after_fault(fault, interrupt, report).map(|()| None),
             }
         }
         // Check for a pending signal, to avoid starting a job that would be stopped at once.
@@ -235,11 +222,6 @@ impl<'a> Acquisition<'a> {
         }
         let Won { fencing, joined, ticks, .. } = won;
         Ok(Some(Held { slot: self.slot, value: self.value.clone(), lease, fencing, joined, ticks }))
-    }
-
-    /// Gives up, and releases the lock in case the first request acquired it.
-    pub fn abandon(mut self) {
-        self.leave();
     }
 
     fn ask_again(&mut self) {
@@ -346,8 +328,8 @@ impl<'a> Acquisition<'a> {
         Ok(())
     }
 
-    /// Undoes the current attempt, and passes on any wake-up that we may have consumed.
-    fn leave(&mut self) {
+    /// Gives up: undoes the current attempt, and passes on any wake-up that we may have consumed.
+    pub fn leave(&mut self) {
         let limit = BootTime::now() + CLEANUP_TIMEOUT;
         let _ = self.undo(limit, &mut Never);
         self.nodes.linger(&mut Never);

@@ -6,16 +6,9 @@ use crate::lock::options::LockOptions;
 use crate::lock::round::votes;
 use crate::node::{Answers, Fault, Interrupt, Interrupted, Nodes, Repair, Repaired};
 
-pub(super) enum Repairing {
-    Done,
-    /// No majority confirmed that we still hold the lock.
-    NotOurs,
-    /// There is only one node, and the request failed.
-    Fault(Fault),
-}
-
 /// Stores on all nodes the largest fencing token that any of them issued, so that the next holder gets a larger one
-/// from any majority. With `--newest`, also stores this run's number.
+/// from any majority. With `--newest`, also stores this run's number. Returns whether a majority confirmed that we
+/// still hold the lock, or the fault of the only node.
 pub(super) fn repair(
     nodes: &mut Nodes,
     options: &LockOptions,
@@ -24,7 +17,7 @@ pub(super) fn repair(
     fencing: Option<u64>,
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
-) -> Result<Repairing, Interrupted> {
+) -> Result<Result<bool, Fault>, Interrupted> {
     let newest =
         options.newest.zip(Holder::parse(value.text())).map(|(number, holder)| Newest { number, holder });
     let held = |answers: &Answers<Repaired>| {
@@ -34,11 +27,8 @@ pub(super) fn repair(
     let request = Repair { key, value, ttl: options.timing.ttl(), fencing, newest: newest.as_ref() };
     let mut round = nodes.begin(request, limit);
     nodes.finish(&mut round, BootTime::NEVER, interrupt, |answers| held(answers).is_some())?;
-    if held(&round.answers) == Some(true) {
-        return Ok(Repairing::Done);
-    }
-    Ok(match round.answers.pop().flatten() {
-        Some(Err(fault)) if nodes.count() == 1 => Repairing::Fault(fault),
-        _ => Repairing::NotOurs,
+    Ok(match round.answers.as_slice() {
+        [Some(Err(fault))] => Err(fault.clone()),
+        _ => Ok(held(&round.answers) == Some(true)),
     })
 }

@@ -1,7 +1,8 @@
 //! What the nodes' answers to one attempt mean. Sends nothing and reads no clock.
 
 use crate::clock::BootTime;
-use crate::lease::{Key, LockValue, Newest, OuterRuns, Schedule, Tick, TickRecord, Votes};
+use crate::lease::{Key, LockValue, OuterRuns, Schedule, Tick, Votes};
+use crate::lock::options::NotAcquired;
 use crate::lock::round::fault_of;
 use crate::node::{Answer, Answers, Busy, Fault, Grant};
 
@@ -33,10 +34,8 @@ pub(super) enum Verdict {
     HeldByUs(usize),
     /// The node at this index already has our value, so it is configured twice under different names.
     NamedTwice(usize),
-    /// This tick has already been completed. Includes the request time of our run.
-    Done(Box<TickRecord>, u64),
-    /// This newer run has been started.
-    Outdated(Box<Newest>),
+    /// The run has nothing to do: its tick is done, or a newer run has started.
+    Needless(NotAcquired),
     /// Too many nodes failed for a majority.
     Fault(Fault),
 }
@@ -90,8 +89,8 @@ impl Attempt<'_> {
                 }
                 Grant::Free => continue,
                 // One such reply is enough, because the other nodes that stored the record may not have answered.
-                Grant::Done(tick_record, requested_at) => return Verdict::Done(tick_record, requested_at),
-                Grant::Outdated(newest) => return Verdict::Outdated(newest),
+                Grant::Done(record, at) => return Verdict::Needless(NotAcquired::Done(record, at)),
+                Grant::Outdated(newest) => return Verdict::Needless(NotAcquired::Outdated(newest)),
             }
             (granted, won.since) = (granted + 1, won.since.min(sent_at));
         }

@@ -1,35 +1,23 @@
 //! What `redlock-run check` asks a server about itself.
 
-use super::script::{KeyNames, eval};
-use super::{Order, Request, TO_HOLD};
+use super::script::eval;
+use super::{Order, Question, TO_HOLD};
 use crate::lease::{Key, SideKey};
 use crate::node::fault::Fault;
-use redis::{Cmd, Value};
+use redis::Value;
 use std::collections::HashMap;
 
 /// Asks a server for its version, its state and its settings.
-pub struct Info;
+pub const INFO: Question<Facts> = Question { command: &["info"], words: &[], read: facts };
 
 /// Names and values from a reply to `INFO` or `SENTINEL`.
 pub type Facts = HashMap<String, String>;
 
-impl Request for Info {
-    type Reply = Facts;
-
-    fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
-        redis::cmd("INFO")
-    }
-
-    fn read(&self, reply: Value) -> Result<Facts, Fault> {
-        let Value::BulkString(text) = reply else { return Err(Fault::unexpected()) };
-        let text = String::from_utf8_lossy(&text);
-        let facts = text.lines().filter_map(|line| line.split_once(':'));
-        Ok(facts.map(|(name, value)| (name.to_owned(), value.trim_end().to_owned())).collect())
-    }
-
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (Key::any(), &["info"])
-    }
+fn facts(reply: Value) -> Result<Facts, Fault> {
+    let Value::BulkString(text) = reply else { return Err(Fault::unexpected()) };
+    let text = String::from_utf8_lossy(&text);
+    let facts = text.lines().filter_map(|line| line.split_once(':'));
+    Ok(facts.map(|(name, value)| (name.to_owned(), value.trim_end().to_owned())).collect())
 }
 
 /// The commands that every run needs. The rest of `TO_HOLD` is optional, because the first version's ACL did not
@@ -38,7 +26,7 @@ pub const NEEDED: &[&str] = TO_HOLD.split_at(11).0;
 
 /// Runs `command` directly on a trial lock, because Redis 7.0 does not name a command that it denies inside a script.
 pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> Order<'a> {
-    let pack = move |_: &KeyNames| {
+    Order::new(key, move |_| {
         let mut cmd = redis::cmd(command);
         match command {
             "eval" => cmd.arg("return 0").arg(0),
@@ -49,8 +37,7 @@ pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> Order<'a> {
             _ => cmd.arg(key.as_bytes()),
         };
         cmd
-    };
-    Order { key, pack: Box::new(pack) }
+    })
 }
 
 /// Removes a trial lock with all of its side keys.
@@ -58,5 +45,5 @@ pub fn erase(key: &Key) -> Order<'_> {
     // Use a script, like the writes that created the lock: with min-replicas-to-write, Redis 6.2.6 may refuse a plain
     // DEL.
     let script = "return redis.call('DEL', unpack(KEYS))";
-    Order { key, pack: Box::new(move |names| eval(script.as_bytes(), key, &SideKey::ALL, names)) }
+    Order::new(key, move |names| eval(script.as_bytes(), key, &SideKey::ALL, names))
 }

@@ -1,11 +1,12 @@
 //! Taking a lock, keeping it, giving it back.
 
 use super::inspect::{Busy, is_a_lock};
-use super::script::{ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, eval, json, letters, of_these, tokens};
+use super::script::{ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, call, json, tokens};
 use super::{Request, TO_HOLD, left, text};
 use crate::duration::millis;
 use crate::lease::{
-    Key, LockValue, Newest, OuterRuns, Period, Record, RunEnd, Schedule, SideKey, Tick, TickRecord, Token,
+    Fingerprint, Key, LockValue, Newest, OuterRuns, Period, Record, RunEnd, Schedule, SideKey, Tick,
+    TickRecord, Token,
 };
 use crate::node::connection::Effect;
 use crate::node::fault::Fault;
@@ -34,17 +35,12 @@ impl Request for Acquire<'_> {
         let mut wanted = vec![SideKey::Wake, SideKey::Fence];
         wanted.extend(self.once_per.map(|_| SideKey::Tick));
         wanted.extend(self.newest.map(|_| SideKey::Newest));
-        let side_keys = of_these(wanted, names);
-        let mut cmd = eval(ACQUIRE, self.key, &side_keys, names);
-        cmd.arg(tokens(self.token, self.outer_runs)).arg(letters(&side_keys)).arg(millis(self.ttl));
-        cmd.arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
+        let mut cmd = call(ACQUIRE, self.key, &tokens(self.token, self.outer_runs), &wanted, names);
+        cmd.arg(millis(self.ttl)).arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
         if let Some((period, age)) = self.once_per {
             cmd.arg(millis(age)).arg(millis(period.length())).arg(millis(period.apart()));
         }
-        if let Some(number) = self.newest {
-            cmd.arg(number);
-        }
-        cmd
+        cmd.arg(self.newest).take()
     }
 
     fn read(&self, reply: Value) -> Result<Grant, Fault> {
@@ -137,9 +133,7 @@ impl Request for Extend<'_> {
     type Reply = Ownership;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let mut cmd = eval(EXTEND, self.key, &[], names);
-        cmd.arg(tokens(self.token, self.outer_runs)).arg("").arg(millis(self.ttl));
-        cmd
+        call(EXTEND, self.key, &tokens(self.token, self.outer_runs), &[], names).arg(millis(self.ttl)).take()
     }
 
     fn read(&self, reply: Value) -> Result<Ownership, Fault> {
@@ -191,16 +185,11 @@ impl Request for Repair<'_> {
     type Reply = Repaired;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let fence = self.fencing.map(|_| SideKey::Fence);
-        let newest = self.newest.map(|_| SideKey::Newest);
-        let side_keys = of_these(fence.into_iter().chain(newest).collect(), names);
-        let mut cmd = eval(REPAIR, self.key, &side_keys, names);
-        cmd.arg(self.value.token().to_string()).arg(letters(&side_keys)).arg(millis(self.ttl));
-        cmd.arg(self.value.text()).arg(self.fencing.unwrap_or_default());
-        if let Some(newest) = self.newest {
-            cmd.arg(json(newest));
-        }
-        cmd
+        let mut wanted = Vec::from_iter(self.fencing.map(|_| SideKey::Fence));
+        wanted.extend(self.newest.map(|_| SideKey::Newest));
+        let mut cmd = call(REPAIR, self.key, &self.value.token().to_string(), &wanted, names);
+        cmd.arg(millis(self.ttl)).arg(self.value.text()).arg(self.fencing.unwrap_or_default());
+        cmd.arg(self.newest.map(json)).take()
     }
 
     fn read(&self, reply: Value) -> Result<Repaired, Fault> {
@@ -253,35 +242,17 @@ impl Request for Release<'_> {
         if self.records.is_some() {
             wanted.extend([SideKey::Last, SideKey::Tick, SideKey::Fence, SideKey::Runs]);
         }
-        let side_keys = of_these(wanted, names);
-        let mut cmd = eval(RELEASE, self.key, &side_keys, names);
-        cmd.arg(self.token.to_string()).arg(letters(&side_keys));
-        if let Some(RunRecords { record, tick_record }) = self.records {
-            cmd.arg(record.as_ref().map_or_else(|| "killed".to_owned(), json));
-            let tick = tick_record.as_ref().and_then(|tick_record| {
-                // If this node returned no tick at acquisition, use another node's.
-                tick_record
-                    .ticks
-                    .get(index)
-                    .and_then(Option::as_ref)
-                    .or_else(|| tick_record.ticks.iter().flatten().next())
-            });
-            match (tick_record, tick) {
-                (Some(FinishedTick { tick_record, period, .. }), Some((tick, schedule))) => {
-                    let tick_record =
-                        TickRecord { tick: *tick, schedule: schedule.clone(), ..tick_record.clone() };
-                    cmd.arg(tick_record.text()).arg(millis(period.memory()))
-                }
-                _ => cmd.arg("").arg(0),
-            };
+        let mut cmd = call(RELEASE, self.key, &self.token.to_string(), &wanted, names);
+        if let Some(records) = self.records {
+            cmd.arg(records.record.as_ref().map_or_else(|| "killed".to_owned(), json));
+            cmd.arg(records.tick_at(index).unwrap_or_default());
         }
         cmd
     }
 
     fn read(&self, reply: Value) -> Result<bool, Fault> {
         match reply {
-            Value::Int(1) => Ok(true),
-            Value::Int(0) => Ok(false),
+            Value::Int(was_ours @ (0 | 1)) => Ok(was_ours == 1),
             _ => Err(Fault::unexpected()),
         }
     }
@@ -310,6 +281,15 @@ pub struct RunRecords {
 }
 
 impl RunRecords {
+    /// The tick record for the node at `index`, and its TTL in milliseconds.
+    fn tick_at(&self, index: usize) -> Option<(String, u64)> {
+        let FinishedTick { command, ticks, period } = self.tick_record.as_ref()?;
+        // If this node returned no tick at acquisition, use another node's.
+        let (tick, schedule) = ticks.get(index).into_iter().chain(ticks).flatten().next()?.clone();
+        let holder = self.record.as_ref()?.holder.clone();
+        Some((TickRecord { tick, command: *command, holder, schedule }.text(), millis(period.memory())))
+    }
+
     /// The corrected records for a run whose release found the lock lost; `None` if there is nothing to correct.
     pub fn lost(self) -> Option<Self> {
         let record = self.record.filter(|record| record.end != RunEnd::Lost(true))?;
@@ -320,8 +300,7 @@ impl RunRecords {
 /// The data for the tick record on each node.
 #[derive(Clone, Debug)]
 pub struct FinishedTick {
-    /// The record to store, except that its tick and schedule come from `ticks`.
-    pub tick_record: TickRecord,
+    pub command: Fingerprint,
     /// One entry per node, by that node's clock; `None` if the node did not grant the lock.
     pub ticks: Vec<Option<(Tick, Schedule)>>,
     pub period: Period,

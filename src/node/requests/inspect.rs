@@ -1,7 +1,7 @@
 //! Who has a lock, and which locks there are.
 
-use super::script::{INSPECT, KeyNames, eval, letters, of_these};
-use super::{Order, Request, TO_INSPECT, left, text};
+use super::script::{INSPECT, KeyNames, call};
+use super::{Order, Question, Request, TO_INSPECT, left, text};
 use crate::lease::{Key, Record, SideKey, TickRecord};
 use crate::node::cluster::Cluster;
 use crate::node::fault::Fault;
@@ -35,8 +35,7 @@ impl Request for Inspect<'_> {
     type Reply = KeyState;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let side_keys = of_these(self.side_keys.to_vec(), names);
-        eval(INSPECT, self.key, &side_keys, names).arg("").arg(letters(&side_keys)).take()
+        call(INSPECT, self.key, "", self.side_keys, names)
     }
 
     fn read(&self, reply: Value) -> Result<KeyState, Fault> {
@@ -131,28 +130,12 @@ impl Request for Scan<'_> {
 
 /// Tests access to a side key, or with `None` to the lock's key. The request fails if access is denied.
 pub(in crate::node) fn may_use(key: &Key, side_key: Option<SideKey>) -> Order<'_> {
-    let pack = move |names: &KeyNames| {
+    Order::new(key, move |names| {
         let name = side_key.map_or_else(|| key.as_bytes().to_vec(), |side_key| names.name(key, side_key));
         redis::cmd("EVAL").arg("return 0").arg(1).arg(name).take()
-    };
-    Order { key, pack: Box::new(pack) }
+    })
 }
 
 /// Asks a server for all servers of its cluster. A server outside of clusters answers with an error.
-pub struct Members;
-
-impl Request for Members {
-    type Reply = Cluster;
-
-    fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
-        redis::cmd("CLUSTER").arg("NODES").take()
-    }
-
-    fn read(&self, reply: Value) -> Result<Cluster, Fault> {
-        Cluster::read(&reply)
-    }
-
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (Key::any(), &["cluster"])
-    }
-}
+pub const MEMBERS: Question<Cluster> =
+    Question { command: &["cluster"], words: &["NODES"], read: |reply| Cluster::read(&reply) };

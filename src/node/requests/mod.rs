@@ -16,10 +16,10 @@ mod intervene;
 mod script;
 mod wait;
 
-pub use check::{Facts, Info, NEEDED, erase, run_alone};
+pub use check::{Facts, INFO, NEEDED, erase, run_alone};
 pub use hold::{Acquire, Extend, FinishedTick, Grant, Ownership, Release, Repair, Repaired, RunRecords};
 pub(in crate::node) use inspect::may_use;
-pub use inspect::{Busy, Inspect, KeyState, Members, Scan};
+pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Scan};
 pub use intervene::{delete_lock, request_stop};
 pub use script::KeyNames;
 pub use wait::{AwaitRelease, Woken, pass_on, put_back};
@@ -63,6 +63,12 @@ pub struct Order<'a> {
     pack: Box<dyn Fn(&KeyNames) -> Cmd + 'a>,
 }
 
+impl<'a> Order<'a> {
+    fn new(key: &'a Key, pack: impl Fn(&KeyNames) -> Cmd + 'a) -> Self {
+        Self { key, pack: Box::new(pack) }
+    }
+}
+
 impl Request for Order<'_> {
     type Reply = bool;
 
@@ -76,6 +82,30 @@ impl Request for Order<'_> {
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
         (self.key, TO_HOLD)
+    }
+}
+
+/// A request about a server rather than a lock.
+pub struct Question<'a, T> {
+    /// In lower case, as ACLs name it.
+    pub(super) command: &'static [&'static str; 1],
+    pub(super) words: &'a [&'a str],
+    pub(super) read: fn(Value) -> Result<T, Fault>,
+}
+
+impl<T> Request for Question<'_, T> {
+    type Reply = T;
+
+    fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
+        redis::cmd(&self.command[0].to_ascii_uppercase()).arg(self.words).take()
+    }
+
+    fn read(&self, reply: Value) -> Result<T, Fault> {
+        (self.read)(reply)
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (Key::any(), self.command)
     }
 }
 

@@ -10,30 +10,23 @@ use redis::Cmd;
 use serde::Serialize;
 
 /// Which side keys we may use on a node, and their names there.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct KeyNames {
-    allowed: Vec<SideKey>,
+    left_out: Vec<SideKey>,
     /// The node has shown that it belongs to a cluster, where side keys have other names.
     pub(in crate::node) in_cluster: bool,
     /// Send the inspect script with `EVAL_RO`, which needs no write permission. Redis 6.2 lacks that command.
     pub(in crate::node) reads_only: bool,
 }
 
-impl Default for KeyNames {
-    /// All side keys, on a server outside of clusters.
-    fn default() -> Self {
-        Self { allowed: SideKey::ALL.to_vec(), in_cluster: false, reads_only: false }
-    }
-}
-
 impl KeyNames {
     /// Stops scripts from using these side keys.
     pub fn without(&mut self, side_keys: &[SideKey]) {
-        self.allowed.retain(|side_key| !side_keys.contains(side_key));
+        self.left_out.extend(side_keys);
     }
 
     pub fn has(&self, side_key: SideKey) -> bool {
-        self.allowed.contains(&side_key)
+        !self.left_out.contains(&side_key)
     }
 
     pub fn name(&self, key: &Key, side_key: SideKey) -> Vec<u8> {
@@ -92,14 +85,11 @@ pub(super) fn eval(script: Script, key: &Key, side_keys: &[SideKey], names: &Key
     cmd
 }
 
-/// The side keys of `wanted` that we may use.
-pub(super) fn of_these(mut wanted: Vec<SideKey>, names: &KeyNames) -> Vec<SideKey> {
-    wanted.retain(|side_key| names.has(*side_key));
-    wanted
-}
-
-pub(super) fn letters(side_keys: &[SideKey]) -> Vec<u8> {
-    side_keys.iter().map(|side_key| side_key.letter()).collect()
+/// Like [`eval`], with the two arguments of `common.lua`. Leaves out the `wanted` side keys that we may not use.
+pub(super) fn call(script: Script, key: &Key, tokens: &str, wanted: &[SideKey], names: &KeyNames) -> Cmd {
+    let side_keys: Vec<_> = wanted.iter().copied().filter(|side_key| names.has(*side_key)).collect();
+    let letters: Vec<u8> = side_keys.iter().map(|side_key| side_key.letter()).collect();
+    eval(script, key, &side_keys, names).arg(tokens).arg(letters).take()
 }
 
 /// Our token, then those of the outer runs.

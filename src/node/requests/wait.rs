@@ -1,6 +1,6 @@
 //! Waiting for a release. The release pushes a wake-up to a list, and Redis delivers it to one blocked waiter.
 
-use super::script::{KeyNames, PASS_ON, PUT_BACK, eval, letters};
+use super::script::{KeyNames, PASS_ON, PUT_BACK, call, eval};
 use super::{Order, Request, TO_HOLD, parse};
 use crate::lease::{Key, SideKey, Token};
 use crate::node::fault::Fault;
@@ -51,16 +51,10 @@ pub enum Woken {
 
 /// Puts an element of another application back into the list that it was taken from.
 pub fn put_back<'a>(key: &'a Key, element: &'a [u8]) -> Order<'a> {
-    let pack = move |names: &KeyNames| eval(PUT_BACK, key, &[SideKey::Wake], names).arg(element).take();
-    Order { key, pack: Box::new(pack) }
+    Order::new(key, move |names| eval(PUT_BACK, key, &[SideKey::Wake], names).arg(element).take())
 }
 
 /// For a waiter that stops waiting and may have taken a wake-up: leaves a new one if the lock is free.
 pub fn pass_on(key: &Key) -> Order<'_> {
-    let side_keys = [SideKey::Wake];
-    let pack = move |names: &KeyNames| {
-        let mut cmd = eval(PASS_ON, key, &side_keys, names);
-        cmd.arg(Token::random().to_string()).arg(letters(&side_keys)).take()
-    };
-    Order { key, pack: Box::new(pack) }
+    Order::new(key, move |names| call(PASS_ON, key, &Token::random().to_string(), &[SideKey::Wake], names))
 }

@@ -9,13 +9,11 @@ use crate::clock::BootTime;
 use crate::config::{self, loose_password_file};
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{
-    Fingerprint, Holder, Key, OuterRuns, Period, Record, RunEnd, Schedule, Tick, TickRecord, Token, Votes,
-};
+use crate::lease::{Fingerprint, Holder, Key, OuterRuns, Period, Record, RunEnd, Token, Votes};
 use crate::messages;
 use crate::node::{
-    Acquire, AwaitRelease, Denied, Endpoint, Extend, Facts, Fault, FaultKind, FinishedTick, Grant, Info,
-    Members, NEEDED, Never, Nodes, Release, Request, RunRecords, erase, run_alone,
+    Acquire, AwaitRelease, Denied, Endpoint, Extend, Facts, Fault, FaultKind, FinishedTick, Grant, INFO,
+    MEMBERS, NEEDED, Never, Nodes, Release, Request, RunRecords, erase, run_alone,
 };
 use anyhow::Result;
 use serde::Serialize;
@@ -67,12 +65,8 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     let mut report = Report::default();
     if default_url {
         let hint = "name one with --url, REDLOCK_RUN_URL or the settings file";
-        report.say(
-            Verdict::Warn,
-            "address",
-            "no Redis is named: using the local one, which other hosts do not share",
-            hint,
-        );
+        let text = "no Redis is named: using the local one, which other hosts do not share";
+        report.say(Verdict::Warn, "address", text, hint);
     }
     // Treat all addresses of one cluster as a single node, as a run does.
     nodes.unite(&mut Never).expect("not interruptible");
@@ -113,7 +107,7 @@ fn examine(
     let began = BootTime::now();
     let life = try_lock_cycle(nodes, index, key);
     let took = BootTime::now().after(began);
-    let facts = ask(nodes, index, Info);
+    let facts = ask(nodes, index, INFO);
     let waited = match life {
         Ok(waited) => waited,
         Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && !is_job_key => {
@@ -155,7 +149,7 @@ fn others(nodes: &mut Nodes, index: usize, facts: &Facts, report: &mut Report) {
     if facts.get("cluster_enabled").is_none_or(|enabled| enabled != "1") {
         server::replicas(nodes.address(index), facts, report);
         one_server(nodes, index, report);
-    } else if let Ok(cluster) = ask(nodes, index, Members)
+    } else if let Ok(cluster) = ask(nodes, index, MEMBERS)
         && let Some((Endpoint::Tcp(host, port), replicas)) = cluster.weakest()
     {
         server::can_fail_over(&format!("{host}:{port}"), replicas, report);
@@ -170,7 +164,7 @@ fn one_server(nodes: &Nodes, index: usize, report: &mut Report) {
         return;
     }
     for (ip, mut node) in addresses {
-        let Ok(mut facts) = ask(&mut node, 0, Info) else { continue };
+        let Ok(mut facts) = ask(&mut node, 0, INFO) else { continue };
         let id = facts.remove("run_id").unwrap_or_default();
         if servers.iter().all(|(known, _)| *known != id) {
             servers.push((id, ip.to_string()));
@@ -219,24 +213,10 @@ fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(
             }
             answer => drop(answer?),
         }
-        let record = Record {
-            fencing: fencing.unwrap_or_default(),
-            ended: 0,
-            end: RunEnd::Status(0),
-            holder: holder.clone(),
-            succeeded: None,
-        };
-        let schedule = Schedule::default();
-        let tick_record = TickRecord {
-            tick: Tick::default(),
-            command: Fingerprint::default(),
-            holder: holder.clone(),
-            schedule,
-        };
-        let records = RunRecords {
-            record: Some(record),
-            tick_record: Some(FinishedTick { tick_record, ticks: vec![tick], period }),
-        };
+        let fencing = fencing.unwrap_or_default();
+        let record = Some(Record { fencing, ended: 0, end: RunEnd::Status(0), holder, succeeded: None });
+        let tick_record = Some(FinishedTick { command: Fingerprint::default(), ticks: vec![tick], period });
+        let records = RunRecords { record, tick_record };
         ask(nodes, index, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
         Ok(())
     });
@@ -272,12 +252,8 @@ fn together(nodes: &Nodes, servers: &[Option<String>], report: &mut Report) -> b
         _ if usable >= needed => Verdict::Warn,
         _ => Verdict::Fail,
     };
-    report.say(
-        verdict,
-        "majority",
-        format!("{usable} of {count} nodes can hold a lock, {needed} are needed"),
-        "",
-    );
+    let text = format!("{usable} of {count} nodes can hold a lock, {needed} are needed");
+    report.say(verdict, "majority", text, "");
     if count.is_multiple_of(2) {
         let text = format!("{count} nodes tolerate no more failures than {} nodes do", count - 1);
         report.say(Verdict::Warn, "majority", text, "add or remove one node");
