@@ -238,3 +238,40 @@ fn the_release_of_a_pattern_waits_for_redis() {
     std::os::unix::fs::symlink(server.socket(), socket).expect("a link");
     release.finish().stderr_contains("released 1 lock").expect_status(0);
 }
+
+#[test]
+fn a_pattern_must_match_the_whole_name() {
+    let server = Server::start();
+    run_each_once(&server, &["prod-db", "prod-db:test", "prod-db:tasks"]);
+    assert_eq!(run(&server, &["status", "prod-d?"]).stdout_text().lines().count(), 1);
+    pause(&server, &["*-db"]);
+    let held = ["prod-db", "prod-db:test", "prod-db:tasks"].map(|key| server.redis.exists(key));
+    assert_eq!(held, [true, false, false]);
+}
+
+#[test]
+fn the_newest_run_decides_how_many_slots_a_lock_has() {
+    let server = Server::start();
+    run_each_once(&server, &["import"]);
+    let line = ["--slots", "3", "--key", "import", "false"];
+    Run::on(&server, line).env("REDLOCK_RUN_SLOT", "2").finish().expect_status(1);
+    run(&server, &["status", "--failed", "import"]).stdout_contains("exit 1").expect_status(1);
+    run(&server, &["stop", "import"]).stderr_contains("has 3 slots").expect_status(1);
+    let acquired = run(&server, &["acquire", "--ttl", "1h", "import"]);
+    acquired.any_output().stderr_contains("has 3 slots").expect_status(0);
+    server.redis.send(&["DEL", "import"]);
+    run_each_once(&server, &["import"]);
+    run(&server, &["status", "--failed", "import"]).expect_status(0);
+}
+
+/// One timeout for each lock would take longer than the first leases last.
+#[test]
+fn a_hung_node_does_not_delay_each_lock_of_a_pause() {
+    let servers: Vec<_> = (0..3).map(|_| Server::start_on_port(&[])).collect();
+    let urls = servers.iter().map(Server::tcp_url).collect::<Vec<_>>().join(" ");
+    servers[2].pause();
+    let keys: Vec<_> = (0..40).map(|number| format!("job{number}")).collect();
+    let args = ["acquire", "-n", "--ttl", "1h"].into_iter().chain(keys.iter().map(String::as_str));
+    let outcome = Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish();
+    outcome.any_output().stderr_contains("40 locks are held").expect_status(0);
+}

@@ -332,3 +332,14 @@ fn a_slow_node_gets_the_lock_of_a_later_attempt_too() {
     // The first renewal, which would restore it, is 15 s away.
     wait_until("the slow node has the lock", SOON / 2, || servers[2].redis.exists("job:slot:2"));
 }
+
+#[test]
+fn a_run_that_does_not_wait_retries_a_split_vote_beside_a_hung_node() {
+    let servers = servers(3);
+    servers[0].redis.send(&["SET", KEY, "a competing attempt"]);
+    servers[2].pause();
+    let mut run = run_on(&urls(&servers), &["-n", "--command-timeout", "3s"], "true").spawn();
+    wait_until("a second attempt was made", SOON, || servers[0].redis.calls("eval") >= 3);
+    servers[0].redis.send(&["DEL", KEY]);
+    run.finish().expect_status(0);
+}

@@ -103,12 +103,12 @@ fn pass_on(
         votes(answers, |_, answer| Some(answer.as_ref().ok()?.reply != Ownership::NotOurs)).outcome()
     };
     loop {
-        let mut round = nodes.begin(Extend { key, token: common, ttl, outer_runs: &outer_runs }, until);
-        nodes.finish(&mut round, BootTime::NEVER, interrupt, |_| false)?;
-        let fault = match joined(&round.answers) {
+        let answers =
+            nodes.ask(Extend { key, token: common, ttl, outer_runs: &outer_runs }, until, interrupt)?;
+        let fault = match joined(&answers) {
             Some(true) => break,
             Some(false) => return Err(NotAcquired::Fault(Fault::taken_away(&nodes.describe(), key))),
-            None => too_few_answers(round.answers),
+            None => too_few_answers(answers),
         };
         if !fault.kind.is_temporary() || BootTime::now() >= until {
             return Err(NotAcquired::Fault(fault));

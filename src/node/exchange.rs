@@ -13,6 +13,8 @@ use redis::Value;
 pub(super) struct Node {
     pub(super) connection: Connection,
     pub(super) names: KeyNames,
+    /// Why and when a request got no answer, if the node has not replied to anything since.
+    pub(super) silence: Option<(Fault, BootTime)>,
 }
 
 /// An answer of one node.
@@ -25,12 +27,12 @@ pub struct Answer<T> {
 
 impl Node {
     pub(super) fn new(access: Access, timeouts: Timeouts) -> Self {
-        Self { connection: Connection::new(access, timeouts), names: KeyNames::default() }
+        Self { connection: Connection::new(access, timeouts), names: KeyNames::default(), silence: None }
     }
 
     /// The same node with a further connection.
     pub(super) fn again(&self) -> Self {
-        Self { connection: self.connection.again(), names: self.names.clone() }
+        Self { connection: self.connection.again(), names: self.names.clone(), silence: None }
     }
 
     pub(super) fn ask<R: Request>(&mut self, request: &R, index: usize, round: u32, limit: BootTime) {
@@ -92,6 +94,8 @@ impl Node {
             Err(fault) => fault,
         };
         let (key, commands) = request.needs();
-        Err(explain(&self.connection, fault, key, commands))
+        let fault = explain(&self.connection, fault, key, commands);
+        self.silence = (fault.kind == FaultKind::NoAnswer).then(|| (fault.clone(), BootTime::now()));
+        Err(fault)
     }
 }

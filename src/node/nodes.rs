@@ -24,6 +24,9 @@ const LINGER: Duration = Duration::from_millis(50);
 /// Timeout of `CLUSTER NODES` in [`Nodes::unite`].
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// After this time, a silent node gets a whole timeout again: it may be back, but slower than the others.
+const SKIP_FOR: Duration = Duration::from_secs(5);
+
 /// The nodes of a lock, each with a connection that is made when first needed.
 pub struct Nodes {
     nodes: Vec<Node>,
@@ -47,6 +50,13 @@ pub struct Round<R: Request> {
 
 /// In the order of the nodes; `None`: the node was not asked, or has not answered yet.
 pub type Answers<T> = Vec<Option<Result<Answer<T>, Fault>>>;
+
+/// Whether a majority has given a reply or a definite refusal.
+fn most_replied<T>(answers: &Answers<T>) -> bool {
+    let replies =
+        answers.iter().flatten().filter(|it| !matches!(it, Err(fault) if fault.kind.is_temporary()));
+    replies.count() >= Votes::majority(answers.len())
+}
 
 impl Nodes {
     pub fn new(nodes: Vec<Access>, timeouts: Timeouts) -> Self {
@@ -178,6 +188,7 @@ impl Nodes {
             let now = BootTime::now();
             for (index, node) in self.nodes.iter_mut().enumerate() {
                 while let Some(received) = node.connection.advance(now) {
+                    node.silence.take_if(|_| received.is_ok());
                     // A late answer to an earlier round says nothing about this one.
                     let late = matches!(&received, Ok(answer) if answer.round != round.number);
                     if late || !round.open[index] {
@@ -206,7 +217,33 @@ impl Nodes {
         }
     }
 
-    /// Sends a request, and waits for the answers of all nodes.
+    /// Like [`Self::finish`], but once a majority has replied, does not wait for nodes that were silent before: each
+    /// round would take a whole timeout. Their earlier fault counts as their answer.
+    pub fn finish_without_silent<R: Request>(
+        &mut self,
+        round: &mut Round<R>,
+        interrupt: &mut dyn Interrupt,
+        enough: impl Fn(&Answers<R::Reply>) -> bool,
+    ) -> Result<(), Interrupted> {
+        let recent = |node: &Node| node.silence.clone().filter(|(_, at)| BootTime::now() < *at + SKIP_FOR);
+        let silences: Vec<_> = self.nodes.iter().map(recent).collect();
+        let others_replied = |answers: &Answers<R::Reply>| {
+            most_replied(answers)
+                && answers
+                    .iter()
+                    .zip(&silences)
+                    .all(|(answer, silence)| answer.is_some() || silence.is_some())
+        };
+        self.finish(round, BootTime::NEVER, interrupt, |answers| enough(answers) || others_replied(answers))?;
+        if others_replied(&round.answers) {
+            for (answer, silence) in round.answers.iter_mut().zip(silences).filter(|(it, _)| it.is_none()) {
+                *answer = silence.map(|(fault, _)| Err(Fault { maybe_done: true, ..fault }));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a request, and returns an answer or a fault for each node.
     pub fn ask<R: Request>(
         &mut self,
         request: R,
@@ -214,11 +251,10 @@ impl Nodes {
         interrupt: &mut dyn Interrupt,
     ) -> Result<Answers<R::Reply>, Interrupted> {
         let mut round = self.begin(request, limit);
-        self.finish(&mut round, BootTime::NEVER, interrupt, |_| false)?;
+        self.finish_without_silent(&mut round, interrupt, |_| false)?;
         if self.must_unite() {
             self.unite(interrupt)?;
-            round = self.begin(round.request, limit);
-            self.finish(&mut round, BootTime::NEVER, interrupt, |_| false)?;
+            return self.ask(round.request, limit, interrupt);
         }
         Ok(round.answers)
     }
@@ -249,7 +285,8 @@ impl Nodes {
                 None => node.connection.location.is_one_of(&known.endpoints()),
             });
             if !is_known {
-                self.nodes.push(node);
+                // A distant node can miss `MEMBERS_TIMEOUT` without being hung.
+                self.nodes.push(Node { silence: None, ..node });
                 known.extend(cluster);
             }
         }
@@ -311,20 +348,10 @@ impl Nodes {
         key: &Key,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Result<(), Fault>, Interrupted> {
-        let (mut left_out, mut down) = (false, Vec::new());
+        let mut left_out = false;
         for side_key in [None].into_iter().chain(SideKey::ALL.map(Some)) {
-            let request = may_use(key, side_key);
-            let answers = if down.is_empty() {
-                self.ask(request, BootTime::NEVER, interrupt)?
-            } else {
-                // Each probe of a hung node would take a whole timeout.
-                let mut round = self.begin_with(request, BootTime::NEVER, |index| !down.contains(&index));
-                self.finish(&mut round, BootTime::NEVER, interrupt, |_| false)?;
-                round.answers
-            };
-            let is_down = |index: &usize| matches!(&answers[*index], Some(Err(f)) if f.kind.is_temporary());
-            down.extend((0..answers.len()).filter(is_down));
-            let has_majority = answers.len() - down.len() >= Votes::majority(answers.len());
+            let answers = self.ask(may_use(key, side_key), BootTime::NEVER, interrupt)?;
+            let has_majority = most_replied(&answers);
             for (node, answer) in self.nodes.iter_mut().zip(answers) {
                 let Some(Err(fault)) = answer else { continue };
                 match side_key {

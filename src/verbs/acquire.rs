@@ -1,7 +1,8 @@
 //! `acquire`: takes locks that span several steps of a script or CI job, and so outlive this process.
 
 use super::client::Client;
-use super::names::{Names, find, first_of_slots, read};
+use super::names::{Names, find, read};
+use super::slots::first_of_slots;
 use super::stdout::write;
 use crate::cli::AcquireArgs;
 use crate::config;

@@ -1,4 +1,4 @@
-//! The subcommands, one module each. They share `names` (lock names and patterns), `client` and `stdout`.
+//! The subcommands, one module each. They share `names` (lock names and patterns), `slots`, `client` and `stdout`.
 
 mod acquire;
 mod check;
@@ -7,6 +7,7 @@ mod complete;
 mod manual;
 mod names;
 mod release;
+mod slots;
 mod status;
 mod stdout;
 mod stop;

@@ -1,19 +1,15 @@
 //! The names of locks that a verb takes: exact ones, and patterns that are looked up in Redis.
 
 use super::client::Client;
-use crate::clock::BootTime;
-use crate::config::MOST_SLOTS;
+use super::slots;
 use crate::exit_status::UserError;
-use crate::lease::{Holder, Key, SideKey};
-use crate::lock::{inspect, list};
-use crate::node::{Fault, Interrupt, Nodes};
+use crate::lease::Key;
+use crate::lock::list;
+use crate::node::Fault;
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
-
-/// How many slots to probe if the first is unused: a run starts at a random slot.
-pub(super) const LIKELY_SLOTS: u32 = 10;
 
 pub(super) struct Names {
     keys: BTreeSet<Key>,
@@ -58,49 +54,15 @@ pub(super) fn find<'a>(client: &mut Client, names: &'a Names) -> Result<(Vec<Key
         }
     }
     if names.may_be_several() {
-        // If this user lacks the right to SCAN, `count_slots` still probes the first `LIKELY_SLOTS` slots.
+        // If this user lacks the right to SCAN, `slots::count` still probes the first slots.
         let mut slots = list(nodes, b"*:slot:*", signals).unwrap_or_default();
         slots.retain(|slot| keys.contains(&slot.without_slot()));
         keys.extend(slots);
         // Read the slot count from every slot, since some records may have been written before `--slots` was changed.
         for key in &keys.clone() {
-            let count = count_slots(nodes, key, BootTime::NEVER, signals)?;
+            let count = slots::count(nodes, key, Duration::MAX, signals)?;
             keys.extend((1..=count).map(|number| key.without_slot().slot(number)));
         }
     }
     Ok((keys.into_iter().collect(), unmatched))
-}
-
-/// The number of slots, if `key` is the first of several. It only serves a hint, so slow nodes get little time.
-pub(super) fn first_of_slots(Client { nodes, signals, .. }: &mut Client, key: &Key) -> Option<u32> {
-    let limit = BootTime::now() + Duration::from_millis(500);
-    let count = (*key == key.without_slot()).then(|| count_slots(nodes, key, limit, signals))?;
-    count.ok().filter(|count| *count > 1)
-}
-
-/// The number of slots of the lock that `key` belongs to, as recorded by a running or finished job.
-fn count_slots(
-    nodes: &mut Nodes,
-    key: &Key,
-    limit: BootTime,
-    interrupt: &mut dyn Interrupt,
-) -> Result<u32, Fault> {
-    let mut last_held = 1;
-    for number in 1..=LIKELY_SLOTS {
-        let slot = if number == 1 { key.clone() } else { key.without_slot().slot(number) };
-        let found = match inspect(nodes, &slot, &[SideKey::Last], limit, interrupt) {
-            Ok(found) => found,
-            Err(fault) if fault.kind.is_temporary() => return Err(fault),
-            // The Redis user has no access to the keys of further slots.
-            Err(_) => break,
-        };
-        let mut running = None;
-        if let Some(holder) = Holder::parse(&found.busy.value) {
-            (running, last_held) = (holder.slots, number);
-        }
-        if let Some(count) = running.or(found.last.map(|last| last.holder.slots.unwrap_or(1))) {
-            return Ok(count.clamp(last_held, MOST_SLOTS));
-        }
-    }
-    Ok(last_held)
 }

@@ -4,7 +4,7 @@
 //! again, since a failover or a restored node may have lost it.
 
 use super::client::Client;
-use super::names::first_of_slots;
+use super::slots::first_of_slots;
 use crate::cli::StopArgs;
 use crate::clock::BootTime;
 use crate::config;

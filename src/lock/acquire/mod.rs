@@ -34,7 +34,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// starts at zero so that the first run can get all nodes before the next one retries.
 const SPLIT_DELAY: Duration = Duration::from_millis(10);
 
-/// How long a non-blocking run (`-n`) retries after split votes.
+/// How long a non-blocking run (`-n`) retries after its first split vote.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After a failed attempt, how long to wait for the remaining replies: this, or twice the time the attempt has taken if
@@ -182,8 +182,7 @@ impl<'a> Acquisition<'a> {
         let granted = |answers: &Answers<Grant>| {
             votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply.is_ours()))).outcome()
         };
-        self.nodes
-            .finish(&mut self.round, BootTime::NEVER, interrupt, |answers| granted(answers).is_some())?;
+        self.nodes.finish_without_silent(&mut self.round, interrupt, |answers| granted(answers).is_some())?;
         if !self.nodes.must_unite() && granted(&self.round.answers) != Some(true) {
             // Wait briefly for the other nodes: their replies may show the holder or the cause of the failure.
             let now = BootTime::now();
@@ -275,7 +274,7 @@ impl<'a> Acquisition<'a> {
     ) -> Result<(), NotAcquired> {
         let now = BootTime::now();
         if self.options.wait_limit == WaitLimit::Once {
-            self.limit = self.started + SPLIT_TIMEOUT;
+            self.limit = self.limit.min(now + SPLIT_TIMEOUT);
         }
         if now >= self.limit {
             let disagree = || Fault::split(&self.nodes.describe(), self.options.key());

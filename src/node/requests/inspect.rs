@@ -120,12 +120,20 @@ impl Request for Scan<'_> {
             Value::BulkString(name) => Key::lock_of(name, &[SideKey::Fence, SideKey::Last, SideKey::Tick]),
             _ => None,
         };
-        Ok((cursor, names.iter().filter_map(lock).collect()))
+        Ok((cursor, names.iter().filter_map(lock).filter(|key| matches(self.pattern, key)).collect()))
     }
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
         (Key::any(), &["scan"])
     }
+}
+
+/// Whether the whole name matches: for `*-db`, SCAN also returns `prod-db:test:last`. If only Redis understands the
+/// pattern, its choice stands.
+fn matches(pattern: &[u8], key: &Key) -> bool {
+    let text = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
+    let glob = glob::Pattern::new(&text(pattern).replace("[^", "[!")).ok();
+    pattern.contains(&b'\\') || glob.is_none_or(|glob| glob.matches(&text(key.as_bytes())))
 }
 
 /// Tests access to a side key, or with `None` to the lock's key. The request fails if access is denied.

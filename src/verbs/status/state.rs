@@ -131,12 +131,6 @@ impl State {
     pub(super) const fn is_known(&self) -> bool {
         self.holder.is_some() || self.last_run.is_some()
     }
-
-    /// The number of slots, as recorded by the holder or the last run.
-    pub(super) fn slots(&self) -> Option<u32> {
-        let last = self.last_run.as_ref().map(|run| &run.record.holder);
-        self.holder.iter().chain(last).find_map(|holder| holder.slots)
-    }
 }
 
 impl Run {

@@ -1,6 +1,6 @@
 //! Selects the locks to show, and reads them from Redis.
 
-use super::state::{Lock, Standing, State};
+use super::state::{Lock, State};
 use crate::cli::StatusArgs;
 use crate::clock::BootTime;
 use crate::config;
@@ -8,9 +8,10 @@ use crate::exit_status::UserError;
 use crate::lease::{Key, SideKey};
 use crate::lock::{inspect, list};
 use crate::node::{Fault, Never, Nodes};
-use crate::verbs::names::LIKELY_SLOTS;
+use crate::verbs::slots;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 pub(super) enum Wanted {
     /// Exact keys and the value of `--slots`. Without `--slots`, each lock's recorded slot count is used.
@@ -95,26 +96,12 @@ fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<S
     Ok(State::new(key.clone(), found))
 }
 
-/// Reads the `given` number of slots, or else the number that a run recorded. Older releases record none: then the
-/// result ends at the last slot that has a holder or a record.
+/// Reads the `given` number of slots, or else the number that the lock's runs have recorded.
 fn named(nodes: &mut Nodes, key: &Key, given: Option<u32>, side_keys: &[SideKey]) -> Result<Lock, Fault> {
-    let mut slots = vec![inspect_slot(nodes, key, side_keys)?];
-    let is_unused = slots[0].state == Standing::Free && !slots[0].is_known();
-    let is_a_slot = key.without_slot() != *key;
-    let mut count = given.or_else(|| if is_a_slot { Some(1) } else { slots[0].slots() });
-    let mut number = 1;
-    while number < count.unwrap_or(if is_unused { LIKELY_SLOTS } else { 1 }) {
-        number += 1;
-        let slot = match inspect_slot(nodes, &key.slot(number), side_keys) {
-            // The Redis user has no access to the keys of further slots.
-            Err(fault) if count.is_none() && !fault.kind.is_temporary() => break,
-            slot => slot?,
-        };
-        count = count.or_else(|| slot.slots());
-        slots.push(slot);
-    }
-    while count.is_none() && slots.len() > 1 && slots.last().is_some_and(|slot| !slot.is_known()) {
-        slots.pop();
-    }
-    Ok(Lock { key: key.clone(), slots, is_named: true })
+    let count = match given {
+        None if *key == key.without_slot() => slots::count(nodes, key, Duration::MAX, &mut Never)?,
+        _ => given.unwrap_or(1),
+    };
+    let slots = (1..=count).map(|number| inspect_slot(nodes, &key.slot(number), side_keys));
+    Ok(Lock { key: key.clone(), slots: slots.collect::<Result<_, _>>()?, is_named: true })
 }
