@@ -82,7 +82,7 @@ fn an_older_run_is_skipped_with_status_0_and_names_the_newer_one() {
         .stderr_contains("nothing to do: ")
         .stderr_contains("started a newer run (7) of 'job'")
         .stderr_contains(
-            "  hint: to roll back, omit --newest; to restart the numbering, delete KEY:newest in Redis\n",
+            "  hint: to roll back, omit --newest; to restart the numbering, delete 'job:newest' in Redis\n",
         )
         .expect_status(0);
     sh(&server, &[], "echo back").finish().stdout("back\n").expect_status(0);

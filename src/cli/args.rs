@@ -12,8 +12,8 @@ Examples:
   redlock-run status                              show holders and last results";
 
 const STATUSES: &str = "\
-Exit status: the command's own; if a signal killed it, redlock-run dies of that
-signal. Of redlock-run itself: 64 wrong usage, 69 Redis unavailable, 75 held by
+Exit status: the command's own, or death by its signal. Of redlock-run itself:
+64 wrong usage, 69 Redis unavailable, 70 a bug, 71 system error, 75 held by
 another, 76 not a lock, 77 refused, 78 contradictory settings, 79 the lock was
 lost while the command ran, 126 and 127 the command cannot be executed or found.";
 
@@ -29,7 +29,7 @@ const VERSION: &str = match option_env!("REDLOCK_RUN_VERSION") {
     name = "redlock-run",
     version = VERSION,
     about = "Run a command while holding a named Redis lock",
-    override_usage = "redlock-run [OPTIONS] --key KEY [--] COMMAND [ARG]...\n       redlock-run status [OPTIONS] [KEY]...\n       redlock-run acquire --ttl TIME KEY | release --token TOKEN KEY | stop KEY\n       redlock-run check | completions SHELL | man",
+    override_usage = "redlock-run [OPTIONS] --key KEY [--] COMMAND [ARG]...\n       redlock-run status [OPTIONS] [KEY]...\n       redlock-run acquire --ttl TIME KEY... | release --token TOKEN KEY...\n       redlock-run stop KEY | check | completions SHELL | man",
     before_long_help = EXAMPLES,
     after_help = STATUSES,
     max_term_width = 80,
@@ -96,7 +96,7 @@ pub struct RunArgs {
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "With the same crontab line on every host, complete one run per tick (scheduled time). TIME is the shortest interval between two ticks. If the running host dies, another takes over. Ignored on a terminal"
+        long_help = "With the same crontab line on every host, complete one run per tick (scheduled time). TIME is the shortest interval between two ticks. If the running host dies, another takes over. Ignored when typed on a terminal"
     )]
     pub once_per: Option<OsString>,
 

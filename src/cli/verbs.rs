@@ -105,7 +105,7 @@ pub struct AcquireArgs {
     #[arg(short, long)]
     pub nonblock: bool,
 
-    /// Wait at most this long [default: for ever; several locks need a limit]
+    /// Wait at most this long [default: for ever; several locks or a pattern need a limit]
     #[arg(short, long, value_name = "TIME")]
     pub wait: Option<OsString>,
 
@@ -138,7 +138,7 @@ pub struct ReleaseArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit status: 0 the job has ended, 1 no job holds the lock, 75 it still runs after --wait, 76 the lock is\nanother tool's; 69 and 77 as for a run."
+    after_help = "Exit status: 0 the job has ended, 1 no job holds the lock, 64 KEY is a pattern, 75 it still runs after --wait, 76 the lock is another tool's; 69 and 77 as for a run."
 )]
 pub struct StopArgs {
     #[command(flatten)]

@@ -269,7 +269,9 @@ fn tell_outdated(config: &RunConfig, newest: &Newest) -> Ending {
         let holder = escape(newest.holder.holder.as_bytes());
         let ago = newest.holder.held_for(SystemTime::now()).map(|ago| format!(" {} ago", show(ago)));
         let (number, key, ago) = (newest.number, config.options.key(), ago.unwrap_or_default());
-        let hint = hint("to roll back, omit --newest; to restart the numbering, delete KEY:newest in Redis");
+        let name = quote(&key.side_key(SideKey::Newest));
+        let hint =
+            hint(&format!("to roll back, omit --newest; to restart the numbering, delete {name} in Redis"));
         say(&format!("nothing to do: {holder} started a newer run ({number}) of {key}{ago}\n{hint}"));
     }
     ExitStatus::Success.into()
