@@ -12,10 +12,10 @@ Examples:
   redlock-run status                              show holders and last results";
 
 const STATUSES: &str = "\
-Exit status: the command's own, or death by its signal. Of redlock-run itself:
-64 wrong usage, 69 Redis unavailable, 70 a bug, 71 system error, 75 held by
-another, 76 not a lock, 77 refused, 78 contradictory settings, 79 the lock was
-lost while the command ran, 126 and 127 the command cannot be executed or found.";
+Exit status: the command's own; if a signal killed it, redlock-run dies of that
+signal. Of redlock-run itself: 64 wrong usage, 69 Redis unavailable, 70 a bug,
+71 system error, 75 held by another, 76 not a lock, 77 refused, 78 contradictory
+settings, 79 the lock was lost, 126 and 127 the command cannot be run or found.";
 
 /// `make build` appends a build number and the commit, as in `0.1.0+842.g70f6638`. Later builds have larger numbers.
 const VERSION: &str = match option_env!("REDLOCK_RUN_VERSION") {

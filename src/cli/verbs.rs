@@ -11,7 +11,7 @@ pub enum Verb {
     /// Test that locking works
     #[command(long_about = "Test that locking works, and report settings that put locks at risk")]
     Check(CheckArgs),
-    /// Take locks and print the token that releases them
+    /// Take locks, which pauses their jobs, and print the token that releases them
     #[command(
         long_about = "Take locks and print the token that releases them. The locks are not renewed. A pattern such as prod-* pauses all matching jobs: they wait or are skipped until the locks are released"
     )]
@@ -127,7 +127,7 @@ pub struct ReleaseArgs {
     #[arg(long, value_name = "TOKEN", required_unless_present = "force")]
     pub token: Option<OsString>,
 
-    /// Release the lock without its token; asks for confirmation on a terminal
+    /// Release one lock, by its exact name, without its token; asks for confirmation on a terminal
     #[arg(long, conflicts_with = "token")]
     pub force: bool,
 

@@ -43,13 +43,14 @@ pub(super) fn man() -> Result<Vec<u8>> {
     Ok(fold(&String::from_utf8(page)?).into_bytes())
 }
 
-/// Wraps long lines at spaces, as man page tools expect. Lines that begin with a dot are roff requests and stay whole.
+/// Wraps long lines at spaces, as man page tools expect. Roff requests, tags and verbatim lines stay whole.
 fn fold(page: &str) -> String {
     const WIDEST: usize = 80;
-    let mut folded = String::new();
+    let (mut folded, mut is_verbatim) = (String::new(), false);
     for line in page.lines().map(str::trim_end) {
         let mut rest = line;
-        while rest.len() > WIDEST && !line.starts_with('.') {
+        is_verbatim = line == ".nf" || is_verbatim && line != ".fi";
+        while rest.len() > WIDEST && !line.starts_with('.') && !is_verbatim && !folded.ends_with(".TP\n") {
             let Some(space) = rest[..WIDEST].rfind(' ').or_else(|| rest.find(' ')) else { break };
             folded.push_str(&rest[..space]);
             folded.push('\n');
@@ -69,7 +70,7 @@ fn synopsis() -> Roff {
     roff.control("SH", ["SYNOPSIS"]);
     roff.text([bold("redlock-run"), roman(" [OPTIONS] --key KEY [--] COMMAND [ARG]...")]);
     for line in [
-        "status [--history] [--json] [--watch] [OPTIONS] [KEY]...",
+        "status [--history | --watch] [--json] [OPTIONS] [KEY]...",
         "status [--failed] [--overdue] [--max-age TIME] [OPTIONS] [KEY]...",
         "status --metrics [OPTIONS] [KEY]...",
         "check [--json] [OPTIONS] [KEY]",
