@@ -7,7 +7,7 @@ use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::jobs::{KEY, SLEEPS};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Outcome, Run, Running, Server, in_parallel, trials, wait_until};
+use crate::support::{Mode, Outcome, Proxy, Run, Running, Server, in_parallel, trials, wait_until};
 
 fn run(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, args).finish()
@@ -43,7 +43,7 @@ fn one_token_holds_all_locks_that_match_a_pattern() {
     outcome
         .any_output()
         .stderr_contains("5 locks are held until ")
-        .stderr_contains("; jobs that have never run are not among them\n")
+        .stderr_contains("; patterns do not match jobs that have never run\n")
         .expect_status(0);
     for key in ["prod-a", "prod-b", "prod-c", "report", "new"] {
         job(&server, key, &["-n"], "true").finish().expect_status(75);
@@ -262,6 +262,23 @@ fn the_newest_run_decides_how_many_slots_a_lock_has() {
     server.redis.send(&["DEL", "import"]);
     run_each_once(&server, &["import"]);
     run(&server, &["status", "--failed", "import"]).expect_status(0);
+}
+
+#[test]
+fn a_signal_during_the_search_for_slots_releases_nothing() {
+    let server = Server::start();
+    let token = pause(&server, &["a", "b"]);
+    let proxy = Proxy::on_socket(&server);
+    proxy.set(Mode::HoldReplies);
+    let scans = server.redis.calls("scan");
+    let mut release =
+        Run::without_url(["release", "--url", proxy.url(), "--token", &token, "a", "b"]).spawn();
+    wait_until("the search has begun", SOON, || server.redis.calls("scan") > scans);
+    release.signal(SIGTERM);
+    release.finish().expect_signal(SIGTERM);
+    stays("both locks are held", Duration::from_millis(500), || {
+        server.redis.exists("a") && server.redis.exists("b")
+    });
 }
 
 /// One timeout for each lock would take longer than the first leases last.

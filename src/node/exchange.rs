@@ -13,7 +13,7 @@ use redis::Value;
 pub(super) struct Node {
     pub(super) connection: Connection,
     pub(super) names: KeyNames,
-    /// Why and when a request got no answer, if the node has not replied to anything since.
+    /// The fault and time of the last unanswered request. Any reply clears it.
     pub(super) silence: Option<(Fault, BootTime)>,
 }
 

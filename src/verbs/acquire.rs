@@ -83,6 +83,6 @@ fn take(client: &mut Client, names: &Names, options: &LockOptions) -> Result<Exi
 
 fn tell(count: usize, token: Token, by_pattern: bool) {
     let locks = if count == 1 { "1 lock is".to_owned() } else { format!("{count} locks are") };
-    let unknown = if by_pattern { "; jobs that have never run are not among them" } else { "" };
+    let unknown = if by_pattern { "; patterns do not match jobs that have never run" } else { "" };
     say(&format!("{locks} held until {}{unknown}", messages::end_of(token)));
 }

@@ -1,7 +1,8 @@
 //! The names of locks that a verb takes: exact ones, and patterns that are looked up in Redis.
 
 use super::client::Client;
-use super::slots;
+use super::slots::{self, Trust};
+use crate::clock::BootTime;
 use crate::exit_status::UserError;
 use crate::lease::Key;
 use crate::lock::list;
@@ -9,7 +10,6 @@ use crate::node::Fault;
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::time::Duration;
 
 pub(super) struct Names {
     keys: BTreeSet<Key>,
@@ -60,7 +60,7 @@ pub(super) fn find<'a>(client: &mut Client, names: &'a Names) -> Result<(Vec<Key
         keys.extend(slots);
         // Read the slot count from every slot, since some records may have been written before `--slots` was changed.
         for key in &keys.clone() {
-            let count = slots::count(nodes, key, Duration::MAX, signals)?;
+            let count = slots::count(nodes, key, Trust::FirstRunFound, BootTime::NEVER, signals)?;
             keys.extend((1..=count).map(|number| key.without_slot().slot(number)));
         }
     }

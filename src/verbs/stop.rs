@@ -14,7 +14,7 @@ use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{Backoff, Holder, Key, SideKey, Token, Votes, holders_token};
 use crate::lock::inspect;
 use crate::messages;
-use crate::node::{Fault, KeyState, pause, request_stop};
+use crate::node::{Fault, FaultKind, KeyState, pause, request_stop};
 use crate::stderr::say;
 use anyhow::Result;
 use std::time::Duration;
@@ -51,7 +51,10 @@ fn stop_job(client: &mut Client, key: &Key, limit: Option<Duration>) -> Result<E
         say(&format!("it still runs after {}", show(BootTime::now().after(began))));
         return Ok(ExitStatus::Busy);
     }
-    let last = inspect_lock(client, key).ok().and_then(|found| found.last);
+    let last = match inspect_lock(client, key) {
+        Err(fault) if fault.kind == FaultKind::Interrupted => return Err(fault),
+        found => found.ok().and_then(|found| found.last),
+    };
     let last = last.filter(|last| last.holder.since == holder.since);
     let how = last.map(|last| format!(": {}", messages::how_it_ended(&last.end)));
     say(&format!("it ended after {}{}", show(BootTime::now().after(began)), how.unwrap_or_default()));

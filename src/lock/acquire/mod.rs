@@ -280,7 +280,9 @@ impl<'a> Acquisition<'a> {
             let disagree = || Fault::split(&self.nodes.describe(), self.options.key());
             return Err(holder.map_or_else(|| NotAcquired::Fault(disagree()), NotAcquired::Busy));
         }
-        let until = self.limit.min(now + up_to(SPLIT_DELAY + 3 * now.after(self.sent_at)));
+        // Capped, because the attempt may have waited for a hung node.
+        let longest = (SPLIT_DELAY + 3 * now.after(self.sent_at)).min(SPLIT_TIMEOUT / 4);
+        let until = self.limit.min(now + up_to(longest));
         self.undo(until, interrupt)?;
         Ok(pause(until, interrupt)?)
     }

@@ -128,12 +128,12 @@ impl Request for Scan<'_> {
     }
 }
 
-/// Whether the whole name matches: for `*-db`, SCAN also returns `prod-db:test:last`. If only Redis understands the
-/// pattern, its choice stands.
+/// Whether the whole name matches: for `*-db`, SCAN also returns `prod-db:test:last`. Patterns with classes or escapes
+/// are not checked, since `glob` reads those differently.
 fn matches(pattern: &[u8], key: &Key) -> bool {
     let text = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
-    let glob = glob::Pattern::new(&text(pattern).replace("[^", "[!")).ok();
-    pattern.contains(&b'\\') || glob.is_none_or(|glob| glob.matches(&text(key.as_bytes())))
+    let glob = glob::Pattern::new(&text(pattern)).ok().filter(|glob| !glob.as_str().contains(['[', '\\']));
+    glob.is_none_or(|glob| glob.matches(&text(key.as_bytes())))
 }
 
 /// Tests access to a side key, or with `None` to the lock's key. The request fails if access is denied.

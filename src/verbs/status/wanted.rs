@@ -8,10 +8,9 @@ use crate::exit_status::UserError;
 use crate::lease::{Key, SideKey};
 use crate::lock::{inspect, list};
 use crate::node::{Fault, Never, Nodes};
-use crate::verbs::slots;
+use crate::verbs::slots::{self, Trust};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
-use std::time::Duration;
 
 pub(super) enum Wanted {
     /// Exact keys and the value of `--slots`. Without `--slots`, each lock's recorded slot count is used.
@@ -99,7 +98,9 @@ fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<S
 /// Reads the `given` number of slots, or else the number that the lock's runs have recorded.
 fn named(nodes: &mut Nodes, key: &Key, given: Option<u32>, side_keys: &[SideKey]) -> Result<Lock, Fault> {
     let count = match given {
-        None if *key == key.without_slot() => slots::count(nodes, key, Duration::MAX, &mut Never)?,
+        None if *key == key.without_slot() => {
+            slots::count(nodes, key, Trust::NewestRun, BootTime::NEVER, &mut Never)?
+        }
         _ => given.unwrap_or(1),
     };
     let slots = (1..=count).map(|number| inspect_slot(nodes, &key.slot(number), side_keys));
