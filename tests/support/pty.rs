@@ -72,9 +72,11 @@ impl Pty {
                 self.consumed += found.len();
                 return found;
             }
+            // Ask before reading: the program may print and exit right after a read that found nothing.
+            let may_come = new_output_may_come(&mut self.child);
             let more = self.read_some(Duration::from_millis(20));
             assert!(
-                (more || new_output_may_come(&mut self.child)) && Instant::now() < end,
+                (more || may_come) && Instant::now() < end,
                 "no {pattern:?} on the terminal, but {:?}",
                 &self.output[self.consumed..]
             );
