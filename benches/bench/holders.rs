@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::server::Server;
 
-/// Three renewals of the default lease.
-const WATCHED: Duration = Duration::from_millis(24_700);
+/// Exactly three renewals of the default lease. In a longer time, some holders would renew a fourth time.
+const WATCHED: Duration = Duration::from_millis(24_200);
 
 pub(crate) fn show(server: &Server) {
     println!("\nHolders while their jobs sleep: requests and milliseconds of processor time a second;");
