@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::support::jobs::{IGNORES_TERM, sh};
 use crate::support::lease::{end_of_lease, last_seen_alive};
 use crate::support::wait::SOON;
-use crate::support::{Mode, Proxy, Server, in_parallel, stalls, trials, wait_until};
+use crate::support::{JobDir, Mode, Proxy, Server, container, in_parallel, stalls, trials, wait_until};
 
 /// With 3 s: drift 32 ms, margin 75 ms, grace 750 ms. Renewed every
 /// (3000 − 32 − 75 − 750) / 3 = 714 ms; KILL 107 ms before the lease ends.
@@ -104,4 +104,34 @@ fn the_job_is_dead_before_the_lease_ends_when_replies_trickle() {
     run_trials("trickle", |_, proxy| {
         proxy.set(Mode::Trickle(Duration::from_millis(400)));
     });
+}
+
+/// Runs the job `$0`, stops its wrapper, and creates `dead` when the job has let go of the file `alive`. Once the file
+/// `slow` exists, a scan of /proc takes many seconds, because the `stat` of 30 processes is a pipe with a slow writer.
+const SLOW_PROC: &str = r#"
+mkfifo stat
+(trap '' PIPE; while :; do { [ ! -e slow ] || sleep 0.5; echo; } >stat 2>/dev/null; done) &
+for _ in $(seq 30); do sleep 600 & mount --bind stat /proc/$!/stat || exit; done
+redlock-run --ttl 4s --key job -c "$0" &
+until [ -e ready ]; do sleep 0.05; done
+kill -STOP $!
+flock alive touch dead
+"#;
+
+#[test]
+fn a_slow_scan_of_proc_does_not_delay_the_kill() {
+    if !container::possible("a_slow_scan_of_proc_does_not_delay_the_kill") {
+        return;
+    }
+    // The scan before TERM is slow; or the one after the job's first process has ended.
+    for slow_down in ["touch slow", "trap 'touch slow; exit' TERM"] {
+        let (server, dir) = (Server::start(), JobDir::new());
+        let job = format!("trap '' TERM; exec 9>alive; flock 9; sleep 600 & {slow_down}; touch ready; wait");
+        let mut run = container::init(&server, &["sh", "-c", SLOW_PROC, &job]).in_dir(dir.path()).spawn();
+        wait_until("the job runs", SOON, || dir.path().join("ready").exists());
+        wait_until("the lease has ended", SOON, || !server.redis.exists("job"));
+        let what = format!("the job is dead, with {slow_down}");
+        wait_until(&what, Duration::from_secs(3), || dir.path().join("dead").exists());
+        run.finish().any_output().expect_status(0);
+    }
 }

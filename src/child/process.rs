@@ -59,7 +59,7 @@ pub(super) const GUARD: &std::ffi::CStr = c"redlock-guard";
 /// Lists all processes, or gives up at `limit` and returns `None`. On a busy machine, a 5 ms scan has taken 190 ms.
 pub(super) fn all_before(limit: BootTime) -> Option<Vec<Process>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir("/proc").ok()?.flatten() {
+    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
         found.extend(pid.and_then(Process::read));
         if BootTime::now() >= limit {

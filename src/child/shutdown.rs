@@ -126,7 +126,7 @@ impl Shutdown {
 
     /// Sends TERM and later KILL when the lease runs out or is lost. Returns when to call it again.
     fn enforce_lease(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
-        if !self.plan.policy.stops_on_loss && !self.abandoned {
+        if self.kill_due() == BootTime::NEVER {
             return BootTime::NEVER;
         }
         let now = BootTime::now();
@@ -137,8 +137,7 @@ impl Shutdown {
             tell(Report::Termed);
             // Once the job has been sent TERM it must end, even if a renewal in flight succeeds.
             self.plan.shared.stop_by(deadline);
-            // Skip the slow scan for processes if KILL is already due.
-            self.terminate(now < deadline);
+            self.terminate();
         }
         if now >= deadline {
             return self.kill_tree(tell);
@@ -147,11 +146,11 @@ impl Shutdown {
         if self.termed { next } else { next.min(term_at) }
     }
 
-    /// Sends TERM, and CONT so that stopped processes can act on it: to the group, and with `all` to the processes that have
-    /// left the group.
-    fn terminate(&self, all: bool) {
+    /// Sends TERM, and CONT so that stopped processes can act on it: to the group, and, unless KILL is due first, to the
+    /// processes that have left the group.
+    fn terminate(&self) {
         let group = self.has_group().then_some(self.leader);
-        let tree = all.then(|| self.tree());
+        let tree = self.tree_in_time();
         for signal in [self.plan.policy.term_signal, libc::SIGCONT] {
             if let Some(group) = group {
                 sys::send(-group, signal);
@@ -185,6 +184,16 @@ impl Shutdown {
         BootTime::now() + self.kill_pause
     }
 
+    /// When the job gets KILL. A scan of `/proc` must give up then: on a busy machine it can outlast the lease.
+    fn kill_due(&self) -> BootTime {
+        let is_enforced = self.plan.policy.stops_on_loss || self.abandoned;
+        if is_enforced { self.plan.shared.deadline() } else { BootTime::NEVER }
+    }
+
+    fn tree_in_time(&self) -> Option<ProcessTree> {
+        ProcessTree::find_before(self.kill_due(), getpid().as_raw(), self.leader, &self.others)
+    }
+
     /// All processes of the job.
     pub(super) fn tree(&self) -> ProcessTree {
         ProcessTree::find(getpid().as_raw(), self.leader, &self.others)
@@ -200,10 +209,11 @@ impl Shutdown {
                 // Past the deadline, `kill_tree` does this check.
                 return BootTime::NEVER;
             }
-            (self.tree().may_have_more_than(self.leader).then(Vec::new), BootTime::NEVER)
+            let has_more = self.tree_in_time().is_none_or(|tree| tree.may_have_more_than(self.leader));
+            (has_more.then(Vec::new), BootTime::NEVER)
         } else {
-            let left = Some(self.left_in_group()).filter(|left| !left.is_empty());
-            (left, ended_at + self.plan.policy.kill_after)
+            let Some(left) = self.left_in_group() else { return now };
+            (Some(left).filter(|left| !left.is_empty()), ended_at + self.plan.policy.kill_after)
         };
         let Some(mut left) = left else {
             self.note_ended(must_end, tell);
@@ -244,7 +254,7 @@ impl Shutdown {
             self.plan.shared.require_end(MustEnd::Group);
         }
         if let Rest::Gets(signal) = rest {
-            let mut left = self.left_in_group();
+            let mut left = self.left_in_group().unwrap_or_default();
             left.retain(|process| process.group == self.group());
             self.send_to_group(&left, signal);
             self.send_to_group(&left, libc::SIGCONT);
@@ -254,8 +264,8 @@ impl Shutdown {
 
     /// The other processes in the leader's group, and the job's orphans in its session. Includes exiting processes and
     /// the zombies that this call reaps, because their children may have been reparented to us since the scan.
-    fn left_in_group(&self) -> Vec<Process> {
-        let (me, mut left) = (getpid().as_raw(), process::all());
+    fn left_in_group(&self) -> Option<Vec<Process>> {
+        let (me, mut left) = (getpid().as_raw(), process::all_before(self.kill_due())?);
         let (group, session) = (self.group(), |pid| getsid(Some(Pid::from_raw(pid))));
         left.retain(|process| {
             let mine = process.parent == me && self.others.is_of_the_job(process, self.leader);
@@ -271,7 +281,7 @@ impl Shutdown {
             }
             counts && !process.dead && process.pid != self.leader
         });
-        left
+        Some(left)
     }
 
     /// Sends TERM, once, to the orphans outside the leader's group, which no forwarded signal has reached.

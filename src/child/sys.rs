@@ -280,8 +280,8 @@ impl Alarm {
         TimerFd::new(ClockId::CLOCK_BOOTTIME, flags).map(Self)
     }
 
-    /// Makes the descriptor readable at `moment`, and not before.
-    pub(super) fn set(&self, moment: BootTime) {
+    /// Waits until one of `fds` is readable, or until `moment`. Returns whether the first of `fds` is readable.
+    pub(super) fn wait(&self, moment: BootTime, fds: [Option<BorrowedFd<'_>>; 3]) -> bool {
         let _ = if moment == BootTime::NEVER {
             self.0.unset()
         } else {
@@ -289,11 +289,6 @@ impl Alarm {
             let at = TimeSpec::from(Duration::from_nanos(moment.nanos().max(1)));
             self.0.set(Expiration::OneShot(at), TimerSetTimeFlags::TFD_TIMER_ABSTIME)
         };
-    }
-
-    /// Waits until one of `fds` is readable, or until `moment`. Returns whether the first of `fds` is readable.
-    pub(super) fn wait(&self, moment: BootTime, fds: [Option<BorrowedFd<'_>>; 3]) -> bool {
-        self.set(moment);
         let fds = fds.into_iter().flatten().chain([self.as_fd()]);
         let mut fds: Vec<_> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let _ = poll(&mut fds, PollTimeout::NONE);

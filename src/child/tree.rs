@@ -47,7 +47,12 @@ impl ProcessTree {
     }
 
     /// Like [`Self::find`], but gives up at `limit` and returns `None`.
-    fn find_before(limit: BootTime, parent: i32, leader: i32, others: &OtherChildren) -> Option<Self> {
+    pub(super) fn find_before(
+        limit: BootTime,
+        parent: i32,
+        leader: i32,
+        others: &OtherChildren,
+    ) -> Option<Self> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
         for process in process::all_before(limit)? {
             children.entry(process.parent).or_default().push(process);
