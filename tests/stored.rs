@@ -10,8 +10,11 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 2] =
-    [include_str!("fixtures/stored-4078385"), include_str!("fixtures/stored-4edfb1e")];
+const RELEASES: [&str; 3] = [
+    include_str!("fixtures/stored-4078385"),
+    include_str!("fixtures/stored-4edfb1e"),
+    include_str!("fixtures/stored-c2c459a"),
+];
 
 /// Key and value of the case `name`, from each release that has it.
 fn stored(name: &str) -> Vec<(&'static str, &'static str)> {
@@ -38,7 +41,7 @@ fn status_json(server: &Server, key: &str) -> Value {
 
 #[test]
 fn a_lock_of_an_older_version_can_be_shown_waited_for_and_released() {
-    for (_, value) in ["held", "note", "nested"].map(stored).concat() {
+    for (_, value) in ["held", "note", "nested", "stopped"].map(stored).concat() {
         let server = server_with_lock(value);
         let (shown, stored) =
             (status_json(&server, KEY), serde_json::from_str::<Value>(value).expect("JSON"));
@@ -154,5 +157,26 @@ fn a_tick_completed_by_an_older_version_is_not_run_again() {
         };
         run(&["./report", "--full"]).expect_status(0);
         run(&["./report"]).any_output().expect_status(78);
+    }
+}
+
+#[test]
+fn the_history_of_an_older_version_is_shown_and_continued() {
+    for (key, lines) in stored("runs") {
+        let server = Server::start();
+        server.redis.send(&["SET", key, &format!("{}\n", lines.replace('\t', "\n"))]);
+        sh(&server, &[], "exit 7").finish().expect_status(7);
+        let history = run_verb(&server, &["status", "--history", KEY]).stdout_text();
+        assert_eq!(history.lines().count(), lines.split('\t').count() + 1, "{history}");
+    }
+}
+
+#[test]
+fn the_newest_number_of_an_older_version_skips_an_older_run() {
+    for (key, value) in stored("newest") {
+        let server = Server::start();
+        server.redis.send(&["SET", key, value]);
+        sh(&server, &["-q", "--newest", "6"], "echo ran").finish().expect_status(0);
+        sh(&server, &["--newest", "7"], "echo ran").finish().stdout("ran\n").expect_status(0);
     }
 }
