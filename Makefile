@@ -6,6 +6,7 @@ PREFIX ?= /usr/local
 OUT ?= .
 N ?= 200
 
+SKIPPED = $(TARGET)/skipped
 BINARY = $(TARGET)/redlock-run
 BIN_DIR = $(DESTDIR)$(PREFIX)/bin
 BASH_DIR = $(DESTDIR)$(PREFIX)/share/bash-completion/completions
@@ -24,8 +25,10 @@ build: compiler ## build the optimised program, target/redlock-run
 .PHONY: test
 test: compiler ## run all tests, each against a private redis-server (fetched when there is none); ARGS for cargo
 	@mkdir -p "$(TARGET)/tmp"
-	server=$$(scripts/get-redis) && \
-	REDIS_SERVER="$$server" TMPDIR="$(TARGET)/tmp" cargo test --locked --no-fail-fast $(ARGS)
+	@: >"$(SKIPPED)"
+	server=$$(scripts/get-redis) || exit; \
+	REDIS_SERVER="$$server" TMPDIR="$(TARGET)/tmp" REDLOCK_SKIPPED="$(SKIPPED)" cargo test --locked --no-fail-fast $(ARGS); \
+	status=$$?; scripts/list-skipped "$(SKIPPED)"; exit $$status
 
 # Two tests expect the version without its commit.
 .PHONY: test-built

@@ -1,6 +1,6 @@
 //! Other tools on the same key: redis-py's `Lock` and redlock-run exclude each other.
 //!
-//! Needs python3 with venv, and PyPI. Without them these tests print "skipped" and pass.
+//! Needs python3 with venv, and PyPI. Without them these tests are skipped.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -31,7 +31,7 @@ fn python() -> Option<&'static Path> {
         downloads::once(&home, has_redis, install).then_some(python)
     });
     if found.is_none() {
-        println!("skipped: no python3 with venv, or redis-py cannot be installed");
+        crate::support::skip("interop", "there is no python3 with venv, or redis-py cannot be installed");
     }
     found.as_deref()
 }

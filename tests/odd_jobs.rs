@@ -165,7 +165,7 @@ fn the_run_exits_71_if_it_cannot_become_a_subreaper() {
     let test = "the_run_exits_71_if_it_cannot_become_a_subreaper";
     let Some(python) = tools::python(test) else { return };
     if !cfg!(target_arch = "x86_64") {
-        println!("{test}: skipped, since its filter is written for x86_64");
+        crate::support::skip(test, "its filter is written for x86_64");
         return;
     }
     let server = Server::start();

@@ -26,7 +26,7 @@ struct Release {
 /// All releases. Outside `make compat`, reports `test` as skipped and returns none.
 fn releases(test: &str) -> Vec<Release> {
     let Some(dir) = std::env::var_os("REDLOCK_RELEASES") else {
-        println!("{test}: skipped, since only `make compat` builds the releases");
+        crate::support::skip(test, "only `make compat` builds the releases");
         return Vec::new();
     };
     let dirs = fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("a release").path());

@@ -18,7 +18,7 @@ pub(crate) fn possible(test: &str) -> bool {
         probe.status().is_ok_and(|status| status.success())
     });
     if !possible {
-        println!("{test}: skipped, since unshare(1) cannot make a pid namespace here");
+        super::skip(test, "unshare(1) cannot make a pid namespace here");
     }
     possible
 }

@@ -47,7 +47,7 @@ fn in_namespace<T>(test: &str, enter: impl FnOnce() -> io::Result<T> + Send, bod
     stalls::watch();
     let in_namespace = || match enter() {
         Ok(_resources) => body(),
-        Err(error) => println!("{test}: skipped, since name resolution cannot be overridden here: {error}"),
+        Err(error) => super::skip(test, &format!("name resolution cannot be overridden here: {error}")),
     };
     let ended = thread::scope(|scope| scope.spawn(in_namespace).join());
     if let Err(panic) = ended {

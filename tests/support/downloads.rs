@@ -1,5 +1,5 @@
 //! Programs that tests download from conda-forge (with micromamba) and Debian, cached under the target
-//! directory. If a download is not available, the tests that need it print a skip message and pass.
+//! directory. If a download is not available, the tests that need it are skipped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub(crate) fn server(test: &str, name: &str) -> Option<PathBuf> {
     };
     let found = once(&home, works, install);
     if !found {
-        println!("{test}: skipped, since {name} cannot be installed from conda-forge with micromamba");
+        super::skip(test, &format!("{name} cannot be installed from conda-forge with micromamba"));
     }
     found.then_some(server)
 }
@@ -43,7 +43,7 @@ pub(crate) fn cron(test: &str) -> Option<PathBuf> {
     };
     let found = once(&home, || program.exists(), download);
     if !found {
-        println!("{test}: skipped, since Debian's package cron cannot be downloaded");
+        super::skip(test, "Debian's package cron cannot be downloaded");
     }
     found.then_some(program)
 }

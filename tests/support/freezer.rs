@@ -24,7 +24,7 @@ impl Freezer {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let dir = Path::new(ROOT).join(format!("redlock-test-{}-{number}", std::process::id()));
         if let Err(error) = fs::create_dir(&dir) {
-            println!("{test}: skipped, since no control group can be made in {ROOT}: {error}");
+            super::skip(test, &format!("no control group can be made in {ROOT}: {error}"));
             return None;
         }
         Some(Self { dir })

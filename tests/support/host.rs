@@ -17,7 +17,7 @@ pub(crate) fn possible(test: &str) -> bool {
     let possible = *POSSIBLE
         .get_or_init(|| thread::spawn(enter_new_network).join().is_ok_and(|entered| entered.is_ok()));
     if !possible {
-        println!("{test}: skipped, since only root (also `unshare --map-root-user`) can make a network here");
+        super::skip(test, "only root (also `unshare --map-root-user`) can make a network here");
     }
     possible
 }

@@ -35,6 +35,7 @@ pub(crate) mod running;
 pub(crate) mod sentinels;
 pub(crate) mod server;
 mod signals;
+mod skipped;
 pub(crate) mod stalls;
 pub(crate) mod tools;
 pub(crate) mod wait;
@@ -48,6 +49,7 @@ pub(crate) use pump::Mode;
 pub(crate) use run::Run;
 pub(crate) use running::Running;
 pub(crate) use server::Server;
+pub(crate) use skipped::skip;
 pub(crate) use wait::wait_until;
 
 /// Runs `count` independent trials, five at a time since they mostly wait. Each trial gets its number.

@@ -22,7 +22,7 @@ pub(crate) struct Network {
 pub(crate) fn possible(test: &str) -> bool {
     let has_ip = Command::new("ip").arg("-V").output().is_ok();
     if !has_ip {
-        println!("{test}: skipped, since there is no ip(8): install iproute2");
+        super::skip(test, "there is no ip(8): install iproute2");
     }
     has_ip && host::possible(test)
 }

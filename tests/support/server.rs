@@ -202,7 +202,7 @@ pub(super) fn die_with_this_thread(command: &mut Command) {
 pub(crate) fn has(test: &str, state: &str) -> bool {
     let old = is_redis_6();
     if old {
-        println!("{test}: skipped, since Redis 6 cannot be made to {state}");
+        super::skip(test, &format!("Redis 6 cannot be made to {state}"));
     }
     !old
 }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 pub(crate) fn find(test: &str, name: &str) -> Option<PathBuf> {
     let found = all(name).into_iter().next();
     if found.is_none() {
-        println!("{test}: skipped, since {name} is not installed");
+        super::skip(test, &format!("{name} is not installed"));
     }
     found
 }
@@ -16,7 +16,7 @@ pub(crate) fn find(test: &str, name: &str) -> Option<PathBuf> {
 pub(crate) fn root(test: &str) -> bool {
     let root = nix::unistd::geteuid().is_root();
     if !root {
-        println!("{test}: skipped, since it needs root");
+        super::skip(test, "it needs root");
     }
     root
 }
@@ -35,7 +35,7 @@ pub(crate) fn python(test: &str) -> Option<String> {
     };
     let found = all("python3").into_iter().find(runs);
     if found.is_none() {
-        println!("{test}: skipped, since python3 is not installed");
+        super::skip(test, "python3 is not installed");
     }
     found?.into_os_string().into_string().ok()
 }
