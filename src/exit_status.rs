@@ -11,7 +11,7 @@ pub enum ExitStatus {
     /// A verb succeeded, or a run had nothing to do (`--once-per`, `--newest`).
     Success = 0,
     /// A verb's negative result: the lock is free, there is no history, or a check found a problem.
-    Free = 1,
+    Negative = 1,
     /// An option's value is invalid or out of range, or the key or command is missing.
     Usage = 64,
     /// Redis cannot be reached or cannot serve at present.

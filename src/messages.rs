@@ -137,7 +137,7 @@ pub fn tick_is_done(
 ) -> Option<String> {
     let ago = Duration::from_millis(requested_at.saturating_sub(tick_record.tick.requested_at));
     let program = quote(tick_record.holder.job());
-    let holder = escape(tick_record.holder.holder.as_bytes());
+    let holder = escape(tick_record.holder.user_at_host.as_bytes());
     // Report a gap that exceeds both the allowed clock difference and a quarter of the period: a clock may be wrong.
     (verbose || ago > period.apart().max(period.length() / 4)).then(|| {
         format!("{program} was run by {holder} {} ago, which counts for this tick; nothing to do", show(ago))
@@ -146,7 +146,8 @@ pub fn tick_is_done(
 
 /// The error when a different command has completed this tick: with a shared key, one of the two would never run.
 pub fn tick_of_another(key: &Key, ours: &Holder, tick_record: &TickRecord) -> String {
-    let (theirs, holder) = (quote(tick_record.holder.job()), escape(tick_record.holder.holder.as_bytes()));
+    let (theirs, holder) =
+        (quote(tick_record.holder.job()), escape(tick_record.holder.user_at_host.as_bytes()));
     let difference =
         if ours.runs_same_program(&tick_record.holder) { "with other arguments" } else { "another command" };
     let (key_text, program) = (escape(key.as_bytes()), escape(ours.job()));

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use redlock_run::clock::BootTime;
-use redlock_run::lease::{Fingerprint, Holder, Key, OuterRuns, Period, Schedule, Tick, TickRecord};
+use redlock_run::lease::{Fingerprint, Holder, Key, LearnedSchedule, OuterRuns, Period, Tick, TickRecord};
 use redlock_run::node::{Access, Acquire, Address, Grant, Never, Nodes, Release, Timeouts};
 
 use crate::support::jobs::{KEY, sh};
@@ -158,7 +158,7 @@ fn millis(length: Duration) -> u64 {
 trait Rule: FnMut(Period, Option<&TickRecord>, u64) -> Option<TickRecord> {}
 impl<F: FnMut(Period, Option<&TickRecord>, u64) -> Option<TickRecord>> Rule for F {}
 
-fn record((tick, schedule): (Tick, Schedule)) -> TickRecord {
+fn record((tick, schedule): (Tick, LearnedSchedule)) -> TickRecord {
     static HOLDER: LazyLock<Holder> = LazyLock::new(|| Holder::new("u", "h", 1, "p", None));
     TickRecord { tick, command: Fingerprint::default(), holder: HOLDER.clone(), schedule }
 }
@@ -167,14 +167,14 @@ fn record((tick, schedule): (Tick, Schedule)) -> TickRecord {
 fn current_rule(period: Period, last: Option<&TickRecord>, requested_at: u64) -> Option<TickRecord> {
     let next = |last: Tick| last.phase.expect("a phase").min(last.requested_at + millis(period.length()));
     last.is_none_or(|last| requested_at >= next(last.tick))
-        .then(|| record(Schedule::after(last, period, requested_at)))
+        .then(|| record(LearnedSchedule::after(last, period, requested_at)))
 }
 
 /// The rule of the first releases: after a run, skip all requests for three quarters of a period.
 fn old_rule(period: Period, last: Option<&TickRecord>, requested_at: u64) -> Option<TickRecord> {
     let is_done =
         last.is_some_and(|last| requested_at < last.tick.requested_at + millis(period.length()) * 3 / 4);
-    (!is_done).then(|| record((Tick { requested_at, ..Tick::default() }, Schedule::default())))
+    (!is_done).then(|| record((Tick { requested_at, ..Tick::default() }, LearnedSchedule::default())))
 }
 
 /// Covers a late host with a manual run, a late fleet, and summer time. Late runs start within a day of their tick, up
@@ -245,7 +245,7 @@ fn the_script_decides_as_the_model_does() {
             tick: Tick { requested_at: shifted(last.requested_at), phase: last.phase.map(shifted), ..last },
             command: Fingerprint::default(),
             holder: holder.clone(),
-            schedule: Schedule::default(),
+            schedule: LearnedSchedule::default(),
         });
         let tick_record = tick_record.map(|tick_record| serde_json::to_string(&tick_record).expect("JSON"));
         match tick_record {
@@ -292,7 +292,7 @@ fn the_script_decides_as_the_model_does() {
             }
             // The script does not read the pauses, so they are not shifted.
             let last = last.map(|last| last.tick);
-            let without_pauses = last.map(|tick| record((tick, Schedule::default())));
+            let without_pauses = last.map(|tick| record((tick, LearnedSchedule::default())));
             let expected =
                 current_rule(period, without_pauses.as_ref(), requested_at).map(|new_record| new_record.tick);
             let matches_model = |found: Option<Tick>| match (found, expected) {

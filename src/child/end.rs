@@ -20,7 +20,7 @@ pub struct End {
     /// The leader's status; `None`: it never ran, or it cannot be killed.
     pub status: Option<JobStatus>,
     /// The wrapper received a signal that asked the job to terminate.
-    pub stop_requested: bool,
+    pub wrapper_signalled: bool,
 }
 
 /// Why a job ended.

@@ -24,7 +24,7 @@ impl Forwarder {
     /// Forwards the signals that the job has not received directly, and returns those that may be requests to terminate.
     /// `not_in_group` means that the job may not have joined its group yet, so it needs all of them; they are queued
     /// until there is a `leader` to signal.
-    pub(super) fn pass_on(
+    pub(super) fn forward(
         &mut self,
         mut arrived: Vec<Arrived>,
         not_in_group: bool,

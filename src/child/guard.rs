@@ -25,7 +25,7 @@ use super::message::{self, Order, Report, ToParent, ToWrapper};
 use super::process::{self, GUARD, Process};
 use super::shared_state::{Hold, MustEnd, SharedState};
 use super::shutdown::Shutdown;
-use super::sys::{self, Alarm, Pin};
+use super::sys::{self, Alarm, PidFd};
 use super::terminal::group_is_orphaned;
 use super::tree::OtherChildren;
 use crate::clock::BootTime;
@@ -207,11 +207,11 @@ fn continue_wrapper(shared: SharedState, leader: i32, wrapper: Pid) -> BootTime 
     if !shared.follows_stop() || shared.must_end() == MustEnd::Tree || Process::is_stopped(leader) {
         return BootTime::NEVER;
     }
-    let pin = Pin::new(wrapper.as_raw());
+    let pidfd = PidFd::new(wrapper.as_raw());
     // It is still our parent, so no other process has got its pid.
     if getppid() == wrapper {
-        match pin {
-            Some(pin) => pin.send(libc::SIGCONT),
+        match pidfd {
+            Some(pidfd) => pidfd.send(libc::SIGCONT),
             None => drop(sys::send(wrapper.as_raw(), libc::SIGCONT)),
         }
     }

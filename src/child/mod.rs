@@ -35,7 +35,7 @@
 //! |---|---|
 //! | `start` | makes everything ready for a job, then starts it |
 //! | `supervise` | the wrapper's loop while there is a job |
-//! | `progress` | tracks the job's phase, and decides when and why it is over |
+//! | `job_state` | tracks the job's phase, and decides when and why it is over |
 //! | `parent` | the wrapper's view of the job's parent; takes over from a late guard |
 //! | `forward` | forwards signals to the job |
 //! | `guard` | the second process |
@@ -54,11 +54,11 @@ mod environment;
 mod forward;
 mod guard;
 pub mod inherited;
+mod job_state;
 mod launch;
 mod message;
 mod parent;
 mod process;
-mod progress;
 mod shared_state;
 mod shutdown;
 mod signals;

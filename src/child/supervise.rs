@@ -6,11 +6,11 @@
 
 use super::end::{End, EndReason};
 use super::forward::Forwarder;
+use super::job_state::{JobState, Phase};
 use super::launch::{Group, Plan};
 use super::message::Report;
 use super::parent::{Backstop, Due, Parent};
 use super::process::Process;
-use super::progress::{Phase, Progress};
 use super::shared_state::{Hold, MustEnd};
 use super::shutdown::Shutdown;
 use super::signals::{Arrived, Signals};
@@ -33,7 +33,7 @@ pub struct Job {
     snapshot: Snapshot,
     /// We have not released [`Hold::Wrapper`] yet, so the job cannot exec.
     holds: bool,
-    progress: Progress,
+    state: JobState,
     /// The last signal that may have been a request to terminate, and when it arrived.
     last_request: Option<(i32, BootTime)>,
     event: Option<JobEvent>,
@@ -72,7 +72,7 @@ impl Job {
             backstop: Backstop::default(),
             snapshot: Snapshot::default(),
             holds: plan.group == Group::Shared,
-            progress: Progress::default(),
+            state: JobState::default(),
             last_request: None,
             event: None,
         }
@@ -92,7 +92,7 @@ impl Job {
                 // The child may have exited or stopped after `listen`. We have consumed its SIGCHLD, so check again now.
                 continue;
             }
-            if let Some(end) = self.progress.end(self.plan.shared) {
+            if let Some(end) = self.state.end(self.plan.shared) {
                 if let Some(terminal) = self.terminal.as_ref().filter(|_| end.was_killed()) {
                     terminal.restore();
                 }
@@ -114,7 +114,7 @@ impl Job {
 
     /// Sends `signal` to the job and requires its whole group to end. Returns false if there is no job yet. Unlike a
     /// signal to the wrapper, this does not suggest that the host is going down, so it does not set
-    /// [`End::stop_requested`].
+    /// [`End::wrapper_signalled`].
     pub fn stop(&mut self, signal: i32) -> bool {
         let leader = self.pid();
         let is_there = self.parent.may_signal(leader);
@@ -131,7 +131,7 @@ impl Job {
 
     /// The job's first process; 0 while there is none.
     pub const fn pid(&self) -> i32 {
-        self.progress.pid()
+        self.state.pid()
     }
 
     pub fn left_behind(&self) -> usize {
@@ -188,20 +188,20 @@ impl Job {
     }
 
     fn receive(&mut self, report: Report) {
-        match (report, self.progress.phase) {
-            (Report::Started(pid), Phase::Starting) => self.progress.phase = Phase::Running(pid),
-            (Report::NotRun(reason), _) => self.progress.phase = Phase::Failed(reason),
+        match (report, self.state.phase) {
+            (Report::Started(pid), Phase::Starting) => self.state.phase = Phase::Running(pid),
+            (Report::NotRun(reason), _) => self.state.phase = Phase::Failed(reason),
             (Report::Ended(_), Phase::Starting) if BootTime::now() >= self.plan.shared.term_at() => {
-                self.progress.phase = Phase::Failed(EndReason::NeverStarted);
+                self.state.phase = Phase::Failed(EndReason::NeverStarted);
             }
             // The pre-forked process was killed while it waited for the lock. It still had the guard's process name, so
             // report a killed guard.
-            (Report::Ended(_), Phase::Starting) => self.progress.phase = Phase::Failed(EndReason::NoGuard),
+            (Report::Ended(_), Phase::Starting) => self.state.phase = Phase::Failed(EndReason::NoGuard),
             (Report::Ended(status), Phase::Running(pid)) => {
                 let now = BootTime::now();
                 // If the lease ran out before the process could exec, the command never started.
                 let was_waiting = now >= self.plan.shared.term_at() && self.plan.shared.forbid_start();
-                self.progress.phase = if was_waiting {
+                self.state.phase = if was_waiting {
                     Phase::Failed(EndReason::NeverStarted)
                 } else {
                     Phase::Ended(pid, status)
@@ -221,19 +221,19 @@ impl Job {
                 }
             }
             (Report::Termed, _) => {
-                if !std::mem::replace(&mut self.progress.lease_ended_it, true)
-                    && self.progress.reason_at_adoption.is_none()
+                if !std::mem::replace(&mut self.state.lease_ended_it, true)
+                    && self.state.reason_at_adoption.is_none()
                 {
                     self.event = Some(JobEvent::Termed);
                 }
             }
             (Report::Killed, _) => {
-                self.progress.lease_ended_it = true;
-                self.progress.killed_at.get_or_insert_with(BootTime::now);
+                self.state.lease_ended_it = true;
+                self.state.killed_at.get_or_insert_with(BootTime::now);
             }
-            (Report::LeftoversKilled, _) => self.progress.killed_at = Some(BootTime::now()),
+            (Report::LeftoversKilled, _) => self.state.killed_at = Some(BootTime::now()),
             (Report::AllEnded(must_end), _) => {
-                self.progress.has_ended = self.progress.has_ended.max(Some(must_end));
+                self.state.has_ended = self.state.has_ended.max(Some(must_end));
             }
             (Report::Started(_) | Report::Ended(_) | Report::Stopped(_), _) => {}
         }
@@ -251,7 +251,7 @@ impl Job {
             // its process group.
             self.receive_all();
         }
-        let (starting, leader) = (matches!(self.progress.phase, Phase::Starting), self.pid());
+        let (starting, leader) = (matches!(self.state.phase, Phase::Starting), self.pid());
         let child_changed = arrived.iter().any(|arrived| arrived.signal == libc::SIGCHLD);
         // The wait for the lock discards SIGCHLD, so at the start the guard may be stopped without our knowing.
         if child_changed || starting {
@@ -260,7 +260,7 @@ impl Job {
         arrived.retain(|arrived| arrived.signal != libc::SIGCHLD);
         let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
         let not_in_group = starting || self.holds;
-        let requests = self.forwarder.pass_on(arrived, not_in_group, reachable, self.terminal.as_ref());
+        let requests = self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());
         if self.holds && !starting {
             // The job has joined our group and we have forwarded the earlier signals, so let it exec. It still blocks all
             // signals, so the kernel merges a standard signal that it received twice.
@@ -269,7 +269,7 @@ impl Job {
         }
         for signal in requests {
             let hung_up = signal == libc::SIGHUP && self.terminal.as_ref().is_some_and(Terminal::is_hung_up);
-            if signal == libc::SIGTERM || hung_up || matches!(self.progress.phase, Phase::Ended(..)) {
+            if signal == libc::SIGTERM || hung_up || matches!(self.state.phase, Phase::Ended(..)) {
                 self.end_was_asked_for();
             } else {
                 // The job may survive this signal: a daemon reloads on HUP, a prompt discards its line on INT. Decide
@@ -282,26 +282,26 @@ impl Job {
 
     /// Records that a signal asked the job to terminate. Its whole group must then end, not only the leader.
     fn end_was_asked_for(&mut self) {
-        self.progress.stop_requested = true;
+        self.state.wrapper_signalled = true;
         self.plan.shared.require_end(MustEnd::Group);
         self.parent.wake_guard();
     }
 
     /// Enforces the end of the lease, in case the guard fails to. Returns when to call it again.
     fn check_deadline(&mut self) -> BootTime {
-        let gives_up = self.progress.gives_up_at();
+        let gives_up = self.state.gives_up_at();
         let Parent::Guard(guard) = &self.parent else { return gives_up };
         let (shared, again) = (self.plan.shared, self.plan.policy.half_margin);
         let (now, term_at) = (BootTime::now(), shared.term_at());
-        if matches!(self.progress.phase, Phase::Starting) {
+        if matches!(self.state.phase, Phase::Starting) {
             // The lease can run out before the job starts if the wrapper or the guard was stopped.
             if now >= term_at && shared.forbid_start() {
-                self.progress.phase = Phase::Failed(EndReason::NeverStarted);
+                self.state.phase = Phase::Failed(EndReason::NeverStarted);
                 return now;
             }
             return term_at.max(now + again);
         }
-        if !self.plan.policy.stops_on_loss || self.progress.only_leftovers_live(self.plan.shared) {
+        if !self.plan.policy.stops_on_loss || self.state.only_leftovers_live(self.plan.shared) {
             return gives_up;
         }
         let (deadline, guard, leader) = (shared.deadline(), guard.pid, self.pid());
@@ -312,7 +312,7 @@ impl Job {
                 if now < term_at {
                     return next.min(term_at);
                 }
-                if !self.progress.lease_ended_it {
+                if !self.state.lease_ended_it {
                     self.parent.wake_guard();
                 }
                 return next;
@@ -323,7 +323,7 @@ impl Job {
                 self.receive(Report::Termed);
                 self.receive(Report::Killed);
                 // The leader's pid and group id cannot have been reused: the guard is alive and has not reaped it.
-                if matches!(self.progress.phase, Phase::Running(_)) {
+                if matches!(self.state.phase, Phase::Running(_)) {
                     if self.plan.group == Group::Own {
                         sys::send(-leader, libc::SIGKILL);
                     }
@@ -341,11 +341,11 @@ impl Job {
     /// Takes over after the guard has died. The kernel has killed the leader and reparented the job's other processes to
     /// the wrapper, which must now end them.
     fn adopt(&mut self) {
-        self.progress.note_guard_death(self.plan.shared);
+        self.state.note_guard_death(self.plan.shared);
         let mut shutdown = Shutdown::new(self.plan, self.pid(), self.others.clone());
-        if !self.progress.only_leftovers_live(self.plan.shared) {
+        if !self.state.only_leftovers_live(self.plan.shared) {
             shutdown.end_now();
-            if !self.progress.lease_ended_it && self.pid() != 0 {
+            if !self.state.lease_ended_it && self.pid() != 0 {
                 self.event = Some(JobEvent::GuardDied);
             }
         }

@@ -20,7 +20,7 @@ use std::time::Duration;
 // ---- Signals
 
 /// Sends `signal` to a process (`target` > 1) or a group (`target` < -1). Returns false if the target does not exist or
-/// permission is denied. All signals to other processes go through this function or a [`Pin`].
+/// permission is denied. All signals to other processes go through this function or a [`PidFd`].
 ///
 /// # Panics
 /// On a target that means all processes, or this one's group.
@@ -36,9 +36,9 @@ pub(super) fn may_signal(pid: i32) -> bool {
 }
 
 /// A pidfd: a signal sent through it cannot reach another process that got the same pid later.
-pub(super) struct Pin(OwnedFd);
+pub(super) struct PidFd(OwnedFd);
 
-impl Pin {
+impl PidFd {
     /// `None` when there is no such process, or where there are no pidfds.
     pub(super) fn new(pid: i32) -> Option<Self> {
         // SAFETY: the descriptor is new, and nothing else owns it.

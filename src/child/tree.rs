@@ -7,7 +7,7 @@
 //! its parent is the job's parent, or a live process of the job for which we hold a pidfd.
 
 use super::process::{self, Process};
-use super::sys::{self, Pin};
+use super::sys::{self, PidFd};
 use crate::clock::BootTime;
 use std::collections::HashMap;
 use std::ffi::CString;
@@ -19,7 +19,7 @@ const AHEAD: Duration = Duration::from_millis(250);
 struct Member {
     process: Process,
     /// `None` where the system has no pidfds, or no more descriptors: then only a direct child can be signalled.
-    pin: Option<Pin>,
+    pidfd: Option<PidFd>,
 }
 
 /// All processes of the job.
@@ -82,15 +82,15 @@ impl ProcessTree {
 
     /// Opens a pidfd for a process and adds it, if it still has the parent that was read.
     fn add(&mut self, found: Process, parent: Option<usize>) {
-        let pin = Pin::new(found.pid);
+        let pidfd = PidFd::new(found.pid);
         let Some(process) = Process::read(found.pid) else { return };
         let has_parent = parent.is_some_and(|parent| {
             let parent = &self.members[parent];
-            process.parent == parent.process.pid && parent.pin.as_ref().is_some_and(Pin::lives)
+            process.parent == parent.process.pid && parent.pidfd.as_ref().is_some_and(PidFd::lives)
         });
         // The job's orphans become children of `self.parent`.
         if has_parent || process.parent == self.parent {
-            self.members.push(Member { process, pin });
+            self.members.push(Member { process, pidfd });
         }
     }
 
@@ -106,12 +106,12 @@ impl ProcessTree {
 
     /// Sends `signal` to all, except to the members of a group that has got it already.
     pub(super) fn send(&self, signal: i32, except_group: Option<i32>, spare: Spare) {
-        for Member { process, pin } in &self.members {
+        for Member { process, pidfd } in &self.members {
             if Some(process.group) == except_group || spare == Spare::Guards && process.is_guard {
                 continue;
             }
-            match pin {
-                Some(pin) => pin.send(signal),
+            match pidfd {
+                Some(pidfd) => pidfd.send(signal),
                 None if process.parent == std::process::id().cast_signed() && !process.dead => {
                     sys::send(process.pid, signal);
                 }

@@ -33,7 +33,7 @@ fn not_a_key(given: &OsStr, error: &KeyError) -> UserError {
     match error {
         KeyError::Empty => usage(format!("--key '': {error}")),
         KeyError::TooLong => usage(format!("--key: {error}, not {}", given.len())),
-        KeyError::Unseen(_) => usage(format!("--key {shown}: {error}"))
+        KeyError::StrayCharacters(_) => usage(format!("--key {shown}: {error}"))
             .hint("correct the key on all hosts: the corrected key is a different lock"),
         KeyError::Reserved { .. } => {
             contradiction(format!("--key {shown}: {error}")).hint("choose another name")

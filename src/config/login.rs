@@ -2,7 +2,7 @@
 
 use super::files::Files;
 use super::settings::{self, Settings};
-use super::values::{Given, Result, bare, doubt, password, raw_variable};
+use super::values::{Given, Result, bare, likely_mistake, password, raw_variable};
 use crate::cli::ServerArgs;
 use crate::escape::{escape, quote};
 use crate::exit_status::{contradiction, usage};
@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// Sets the password. `origin` names its source, for error messages.
 pub(super) fn with_password(credentials: Credentials, password: Vec<u8>, origin: &str) -> Credentials {
-    let doubt = doubt(&password);
-    Credentials { password: Some(password), origin: escape(origin.as_bytes()), doubt, ..credentials }
+    let likely_mistake = likely_mistake(&password);
+    Credentials { password: Some(password), origin: escape(origin.as_bytes()), likely_mistake, ..credentials }
 }
 
 /// Replaces the password with the one from the settings file, if there is one.

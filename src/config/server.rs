@@ -5,13 +5,11 @@ use super::login::{credentials, from_settings, with_password};
 use super::settings::{self, Settings, URL};
 use super::tls;
 use super::unnamed::check_that_no_name_was_lost;
-use super::values::{Given, Result, bare, doubt, option_duration, split_addresses, variable};
+use super::values::{Given, Result, bare, likely_mistake, option_duration, split_addresses, variable};
 use crate::cli::ServerArgs;
 use crate::escape::quote;
 use crate::exit_status::{contradiction, usage};
-use crate::node::{
-    Access, Address, Credentials, DEFAULT_PORT, Endpoint, Nodes, Renewal, Sentinels, Timeouts,
-};
+use crate::node::{Access, Address, Credentials, DEFAULT_PORT, Endpoint, Nodes, Reload, Sentinels, Timeouts};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, Mutex};
@@ -36,14 +34,14 @@ pub fn nodes(args: &ServerArgs) -> Result<(Nodes, bool)> {
     let (access, is_default) = access(args, timeouts, &mut files)?;
     let mut nodes = Nodes::new(access.clone(), timeouts);
     if files.may_change() {
-        nodes = nodes.renewed_by(&renewal(args.clone(), timeouts, files, access));
+        nodes = nodes.reloaded_by(&reload(args.clone(), timeouts, files, access));
     }
     Ok((nodes, is_default))
 }
 
 /// Returns a callback that reloads the settings when a file has changed. It ignores new settings that are invalid (the
 /// file may be half written) or that name other servers (the lock cannot move).
-fn renewal(args: ServerArgs, timeouts: Timeouts, files: Files, first: Vec<Access>) -> Renewal {
+fn reload(args: ServerArgs, timeouts: Timeouts, files: Files, first: Vec<Access>) -> Reload {
     let names = |nodes: &[Access]| nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>();
     let known = Mutex::new((files, first));
     Arc::new(move || {
@@ -162,7 +160,8 @@ fn addresses(args: &ServerArgs, files: &mut Files) -> Result<Servers> {
         }
         for text in texts {
             let mut address = Address::parse_with_port(text, port).map_err(|error| {
-                wrong(format!("{place}: {error}")).hint(doubt(text.as_bytes()).unwrap_or(error.hint()))
+                wrong(format!("{place}: {error}"))
+                    .hint(likely_mistake(text.as_bytes()).unwrap_or(error.hint()))
             })?;
             if let Some(password) = address.credentials.password.take() {
                 address.credentials = with_password(address.credentials, password, &origin);

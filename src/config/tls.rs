@@ -2,7 +2,7 @@
 
 use super::files::Files;
 use super::settings::Settings;
-use super::values::{Given, Result, doubt, variable};
+use super::values::{Given, Result, likely_mistake, variable};
 use crate::cli::ServerArgs;
 use crate::escape::quote;
 use crate::exit_status::{UserError, contradiction};
@@ -85,7 +85,7 @@ fn unreadable(file: &Given, error: &pem::Error, wanted: &str) -> UserError {
         _ => format!("the file does not contain {wanted}"),
     };
     contradiction(format!("{} {}: {reason}", file.place, quote(file.value.as_bytes()))).hint(
-        doubt(file.value.as_bytes())
+        likely_mistake(file.value.as_bytes())
             .map_or_else(|| format!("it must be a PEM file with {wanted} (-----BEGIN …)"), Into::into),
     )
 }

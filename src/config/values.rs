@@ -78,7 +78,7 @@ pub(super) fn comments(value: &[u8]) -> impl Iterator<Item = usize> + Clone {
 }
 
 /// Returns a hint if `value` contains a likely mistake, such as a trailing comment or quotes.
-pub(super) fn doubt(value: &[u8]) -> Option<&'static str> {
+pub(super) fn likely_mistake(value: &[u8]) -> Option<&'static str> {
     if value.windows(10).any(|part| part == b",password=") {
         Some("write it as rediss://:PASSWORD@HOST:6380")
     } else if comments(value).next().is_some() {

@@ -20,8 +20,8 @@ const LONGEST_NAME: usize = 64;
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(default)]
 pub struct Holder {
-    /// `user@host`.
-    pub holder: String,
+    #[serde(rename = "holder")]
+    pub user_at_host: String,
     /// The wrapper's process id on that host.
     pub pid: u32,
     /// Base name of the command.
@@ -61,7 +61,7 @@ impl Holder {
     /// Facts about this run, collected by `holder` in `src/config/lock.rs`. Long names are truncated.
     pub fn new(user: &str, host: &str, pid: u32, program: &str, note: Option<&str>) -> Self {
         Self {
-            holder: format!("{}@{}", cut(user, LONGEST_NAME), cut(host, LONGEST_NAME)),
+            user_at_host: format!("{}@{}", cut(user, LONGEST_NAME), cut(host, LONGEST_NAME)),
             pid,
             program: cut(program, LONGEST_NAME),
             note: note.map(|note| cut(note, LONGEST_NOTE)),
@@ -96,7 +96,7 @@ impl Holder {
     }
 
     pub fn host(&self) -> &str {
-        self.holder.rsplit_once('@').map_or("", |(_, host)| host)
+        self.user_at_host.rsplit_once('@').map_or("", |(_, host)| host)
     }
 
     /// The job's name in messages.
@@ -112,7 +112,7 @@ impl Holder {
 
     /// The holder for messages: `ci@runner-7 (pid 4211, deploy.sh)`.
     pub fn describe(&self) -> String {
-        let holder = escape(self.holder.as_bytes());
+        let holder = escape(self.user_at_host.as_bytes());
         format!("{holder} (pid {}, {})", self.pid, escape(self.job()))
     }
 

@@ -19,7 +19,7 @@ pub enum KeyError {
     /// The key has stray characters, which the string describes. Another host's key may lack them, giving two locks
     /// instead of one.
     #[error("the key {0}")]
-    Unseen(String),
+    StrayCharacters(String),
     /// The key ends like a side key of another lock, whose runs could overwrite or delete it.
     #[error("keys that end in '{suffix}' belong to the lock {}", crate::escape::quote(.lock))]
     Reserved { suffix: String, lock: Vec<u8> },
@@ -83,8 +83,8 @@ impl Key {
         if bytes.len() > LONGEST {
             return Err(KeyError::TooLong);
         }
-        if let Some(what) = unseen(&bytes) {
-            return Err(KeyError::Unseen(what));
+        if let Some(what) = stray_characters(&bytes) {
+            return Err(KeyError::StrayCharacters(what));
         }
         if let Some(split) = reserved_suffix(&bytes) {
             let (lock, suffix) = bytes.split_at(split);
@@ -157,7 +157,7 @@ impl fmt::Display for Key {
 }
 
 /// Describes stray whitespace, control characters or quotes in a key. They usually come from the file it was read from.
-fn unseen(key: &[u8]) -> Option<String> {
+fn stray_characters(key: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(key);
     let at_an_end = |c: &char| c.is_whitespace() || *c == '\u{feff}';
     let (first, last) = (text.chars().next(), text.chars().next_back());

@@ -19,7 +19,7 @@ pub use holder::{Holder, LONGEST_NOTE, LONGEST_VALUE, LockValue, holders_token};
 pub use key::{Key, KeyError, SideKey};
 pub use quorum::Votes;
 pub use record::{Newest, Record, RunEnd, moment};
-pub use schedule::{Schedule, TickRecord};
+pub use schedule::{LearnedSchedule, TickRecord};
 pub use tick::{Period, Tick};
 pub use token::{OuterRuns, Token};
 pub use validity::{LONGEST_TTL, Lease, SHORTEST_TTL, Timing};

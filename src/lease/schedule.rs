@@ -29,7 +29,7 @@ pub struct TickRecord {
     #[serde(flatten)]
     pub holder: Holder,
     #[serde(flatten)]
-    pub schedule: Schedule,
+    pub schedule: LearnedSchedule,
 }
 
 impl TickRecord {
@@ -46,7 +46,7 @@ impl TickRecord {
 
 /// How often a scheduled command runs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct Schedule {
+pub struct LearnedSchedule {
     /// The period in milliseconds. Missing in records written by the second version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     period: Option<u64>,
@@ -56,7 +56,7 @@ pub struct Schedule {
     pauses: Vec<(u64, u64)>,
 }
 
-impl Schedule {
+impl LearnedSchedule {
     /// The tick and the schedule to store for a run requested at `requested_at`. `before` is the previous tick record.
     pub fn after(before: Option<&TickRecord>, period: Period, requested_at: u64) -> (Tick, Self) {
         let mut pauses = Vec::new();
@@ -126,7 +126,7 @@ impl Schedule {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY, Fingerprint, HOUR, LONGEST_RECORD, Schedule, TickRecord, millis};
+    use super::{DAY, Fingerprint, HOUR, LONGEST_RECORD, LearnedSchedule, TickRecord, millis};
     use crate::lease::{Holder, Period, Tick};
     use std::time::Duration;
 
@@ -145,7 +145,7 @@ mod tests {
                         alarms.push(day);
                     }
                 }
-                let (tick, schedule) = Schedule::after(last.as_ref(), period, requested_at);
+                let (tick, schedule) = LearnedSchedule::after(last.as_ref(), period, requested_at);
                 let holder = Holder::new("root", "web1", 7, "report", None);
                 last = Some(TickRecord { tick, command: Fingerprint::default(), holder, schedule });
             }
@@ -174,7 +174,8 @@ mod tests {
         // At three o'clock of some day.
         let requested_at = (100 * DAY + 3 * HOUR) * 1000;
         let due = |began: u64| {
-            Schedule::default().due(period, requested_at, requested_at + began * HOUR * 1000) - requested_at
+            LearnedSchedule::default().due(period, requested_at, requested_at + began * HOUR * 1000)
+                - requested_at
         };
         for (began, days) in [(0, 1), (20, 1), (23, 2), (31, 2), (46, 2), (47, 3)] {
             assert_eq!(due(began), days * DAY * 1000, "{began}");
@@ -186,7 +187,7 @@ mod tests {
         let wide = "𝄞".repeat(100);
         let holder = Holder::new(&wide, &wide, u32::MAX, &wide, None);
         let tick = Tick { requested_at: 1 << 41, phase: Some(1 << 41), steady: 4 };
-        let schedule = Schedule { period: Some(1 << 41), pauses: vec![(1 << 31, DAY); 14] };
+        let schedule = LearnedSchedule { period: Some(1 << 41), pauses: vec![(1 << 31, DAY); 14] };
         let command = Fingerprint::of(&[&b"report"[..]].into_iter());
         let text = TickRecord { tick, command, holder, schedule }.text();
         assert!(text.len() <= LONGEST_RECORD && text.len() > LONGEST_RECORD - 30, "{}", text.len());

@@ -75,7 +75,7 @@ pub fn list(
     interrupt: &mut dyn Interrupt,
 ) -> Result<BTreeSet<Key>, Fault> {
     let (mut locks, mut faults) = (BTreeSet::new(), Vec::new());
-    nodes.unite(interrupt)?;
+    nodes.merge_clusters(interrupt)?;
     for index in 0..nodes.count() {
         match list_one(nodes, index, pattern, interrupt) {
             Ok(found) => locks.extend(found),

@@ -1,7 +1,7 @@
 //! Options and results of an acquisition.
 
 use crate::lease::{
-    Holder, Key, Lease, LockValue, Newest, OuterRuns, Period, Schedule, Tick, TickRecord, Timing,
+    Holder, Key, LearnedSchedule, Lease, LockValue, Newest, OuterRuns, Period, Tick, TickRecord, Timing,
 };
 use crate::node::{Busy, Fault, Interrupted};
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub struct Held {
     /// Whether an outer run shares its lock with us.
     pub joined: bool,
     /// With `--once-per`: the tick and schedule to store on each node, by that node's clock.
-    pub ticks: Vec<Option<(Tick, Schedule)>>,
+    pub ticks: Vec<Option<(Tick, LearnedSchedule)>>,
 }
 
 #[derive(Debug)]

@@ -52,8 +52,8 @@ pub fn release(
     let mut known = vec![Known::default(); nodes.count()];
     let mut probed = false;
     loop {
-        if nodes.must_unite() {
-            if nodes.unite(interrupt).is_err() {
+        if nodes.must_merge_clusters() {
+            if nodes.merge_clusters(interrupt).is_err() {
                 return Released::Interrupted;
             }
             // Redis may have executed the releases sent so far.
@@ -71,7 +71,7 @@ pub fn release(
         if answered.is_err() {
             return Released::Interrupted;
         }
-        if nodes.must_unite() {
+        if nodes.must_merge_clusters() {
             continue;
         }
         let mut faults = Vec::new();

@@ -62,7 +62,8 @@ pub fn acquire_all(
     let may_have_expired = outcome.is_ok() && BootTime::now() >= began + first_ttl;
     let common = Token::running_out(SystemTime::now() + ttl);
     for &(key, own) in &taken {
-        let pass = |()| pass_on(nodes, key, own, common, ttl, interrupt).map_err(|why| (key.clone(), why));
+        let pass =
+            |()| replace_token(nodes, key, own, common, ttl, interrupt).map_err(|why| (key.clone(), why));
         outcome = outcome.and_then(pass);
     }
     if outcome.is_err() {
@@ -88,7 +89,7 @@ pub fn give_back<'a>(nodes: &mut Nodes, locks: impl IntoIterator<Item = (&'a Key
 }
 
 /// Replaces the token `own` with `common` in a lock.
-fn pass_on(
+fn replace_token(
     nodes: &mut Nodes,
     key: &Key,
     own: Token,

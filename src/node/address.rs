@@ -32,7 +32,7 @@ pub struct Credentials {
     /// Where the password comes from, printable.
     pub origin: String,
     /// What may be wrong with the password, to be shown if Redis refuses it.
-    pub doubt: Option<&'static str>,
+    pub likely_mistake: Option<&'static str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

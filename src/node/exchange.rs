@@ -31,8 +31,8 @@ impl Node {
     }
 
     /// The same node with a further connection.
-    pub(super) fn again(&self) -> Self {
-        Self { connection: self.connection.again(), names: self.names.clone(), silence: None }
+    pub(super) fn duplicate(&self) -> Self {
+        Self { connection: self.connection.duplicate(), names: self.names.clone(), silence: None }
     }
 
     pub(super) fn ask<R: Request>(&mut self, request: &R, index: usize, round: u32, limit: BootTime) {

@@ -34,7 +34,7 @@ mod sentinel;
 
 pub use address::{Address, AddressError, Credentials, DEFAULT_PORT, Endpoint};
 pub use cluster::Cluster;
-pub use connection::{Access, Effect, OwnCertificate, Renewal, Timeouts, Tls};
+pub use connection::{Access, Effect, OwnCertificate, Reload, Timeouts, Tls};
 pub use exchange::Answer;
 pub use fault::{Denied, Fault, FaultKind};
 pub use hash_slot::side_key_in_cluster;
@@ -42,7 +42,7 @@ pub use interrupt::{Interrupt, Interrupted, Never, pause, pause_for};
 pub use nodes::{Answers, Nodes, Round};
 pub use requests::{
     Acquire, AwaitRelease, Busy, Extend, Facts, FinishedTick, Grant, INFO, Inspect, KeyNames, KeyState,
-    MEMBERS, NEEDED, Order, Ownership, Question, Release, Repair, Repaired, Request, RunRecords, Scan, Woken,
-    delete_lock, erase, pass_on, put_back, request_stop, run_alone,
+    MEMBERS, NEEDED, Ownership, Question, Release, Repair, Repaired, Request, RunRecords, Scan, Woken,
+    YesNoRequest, delete_lock, erase, pass_on, put_back, request_stop, run_alone,
 };
 pub use sentinel::Sentinels;

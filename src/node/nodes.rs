@@ -5,7 +5,7 @@
 
 use super::address::Address;
 use super::cluster::{Cluster, HOPS};
-use super::connection::{Access, Renewal, Timeouts};
+use super::connection::{Access, Reload, Timeouts};
 use super::exchange::{Answer, Node};
 use super::fault::{Denied, Fault, FaultKind};
 use super::interrupt::{Interrupt, Interrupted, wait};
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// How long the end of a run waits for nodes that are slower than the majority.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// Timeout of `CLUSTER NODES` in [`Nodes::unite`].
+/// Timeout of `CLUSTER NODES` in [`Nodes::merge_clusters`].
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// After this time, a silent node gets a whole timeout again: it may be back, but slower than the others.
@@ -32,8 +32,8 @@ pub struct Nodes {
     nodes: Vec<Node>,
     /// The number of the last round.
     round: u32,
-    /// Whether [`Self::unite`] was called.
-    united: bool,
+    /// Whether [`Self::merge_clusters`] was called.
+    merged: bool,
 }
 
 /// A request that was sent, and the answers so far.
@@ -64,27 +64,27 @@ impl Nodes {
     }
 
     const fn of(nodes: Vec<Node>) -> Self {
-        Self { nodes, round: 0, united: false }
+        Self { nodes, round: 0, merged: false }
     }
 
-    /// Makes each new connection call `renewal` to reload passwords and certificates.
-    pub fn renewed_by(mut self, renewal: &Renewal) -> Self {
+    /// Makes each new connection call `reload` for the current passwords and certificates.
+    pub fn reloaded_by(mut self, reload: &Reload) -> Self {
         for (number, node) in self.nodes.iter_mut().enumerate() {
-            node.connection.current.renewal = Some((Arc::clone(renewal), number));
+            node.connection.current.reload = Some((Arc::clone(reload), number));
         }
         self
     }
 
     /// The same nodes, with connections of their own.
-    pub fn again(&self) -> Self {
-        Self::of(self.nodes.iter().map(Node::again).collect())
+    pub fn duplicate(&self) -> Self {
+        Self::of(self.nodes.iter().map(Node::duplicate).collect())
     }
 
     /// Returns a separate client for each IP address of the node at `index`. Its host name must already be resolved.
     pub fn at_each_address(&self, index: usize) -> Vec<(IpAddr, Self)> {
         let node = &self.nodes[index];
         let alone = |address: &SocketAddr| {
-            let mut node = node.again();
+            let mut node = node.duplicate();
             node.connection.location.only = Some(*address);
             (address.ip(), Self::of(vec![node]))
         };
@@ -175,7 +175,7 @@ impl Nodes {
         Round { request, number: self.round, limit, answers, open, hops }
     }
 
-    /// Waits until `enough` returns true, all nodes have answered, `until` passes, or [`Self::must_unite`] becomes
+    /// Waits until `enough` returns true, all nodes have answered, `until` passes, or [`Self::must_merge_clusters`] becomes
     /// true. Call it again to collect the remaining answers.
     pub fn finish<R: Request>(
         &mut self,
@@ -203,7 +203,11 @@ impl Nodes {
                     round.answers[index] = Some(node.read(&round.request, received));
                 }
             }
-            if !round.open.contains(&true) || enough(&round.answers) || now >= until || self.must_unite() {
+            if !round.open.contains(&true)
+                || enough(&round.answers)
+                || now >= until
+                || self.must_merge_clusters()
+            {
                 return Ok(());
             }
             if self.wait(until, interrupt).is_err() {
@@ -252,22 +256,22 @@ impl Nodes {
     ) -> Result<Answers<R::Reply>, Interrupted> {
         let mut round = self.begin(request, limit);
         self.finish_without_silent(&mut round, interrupt, |_| false)?;
-        if self.must_unite() {
-            self.unite(interrupt)?;
+        if self.must_merge_clusters() {
+            self.merge_clusters(interrupt)?;
             return self.ask(round.request, limit, interrupt);
         }
         Ok(round.answers)
     }
 
-    /// Whether [`Self::unite`] is due: there are several nodes, and one has shown that it belongs to a cluster.
-    pub fn must_unite(&self) -> bool {
-        !self.united && self.nodes.len() > 1 && self.are_clusters()
+    /// Whether [`Self::merge_clusters`] is due: there are several nodes, and one has shown that it belongs to a cluster.
+    pub fn must_merge_clusters(&self) -> bool {
+        !self.merged && self.nodes.len() > 1 && self.are_clusters()
     }
 
     /// Merges nodes of the same cluster into one, since they all lead to the same key. A node that does not reply is
     /// assigned to the cluster that lists its address.
-    pub fn unite(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
-        self.united = true;
+    pub fn merge_clusters(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
+        self.merged = true;
         if self.nodes.len() == 1 {
             return Ok(());
         }

@@ -21,7 +21,7 @@ pub(super) fn explain(node: &Connection, mut fault: Fault, key: &Key, commands: 
             NO_LOGIN_HINT.to_owned()
         }
         FaultKind::Denied(Denied::Login) => {
-            credentials.doubt.map_or(LOGIN_HINT.to_owned(), |doubt| format!("look at the password: {doubt}"))
+            credentials.likely_mistake.map_or(LOGIN_HINT.to_owned(), |likely_mistake| format!("look at the password: {likely_mistake}"))
         }
         FaultKind::Denied(Denied::Command | Denied::Key) => acl_line(node, key, commands),
         FaultKind::Denied(Denied::Database) => {

@@ -54,7 +54,7 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
     // Space for the entries from `environment`: the key, the outer runs, and less than 512 bytes for the rest.
     let room = config.options.key().as_bytes().len() + config.options.outer_runs.to_string().len() + 512;
     let shared = SharedState::new(room).context("cannot get memory")?;
-    let release_lock = config.guarded.then(|| release_lock(nodes.again(), &config));
+    let release_lock = config.guarded.then(|| release_lock(nodes.duplicate(), &config));
     let announce = |token: Token| shared.set_token(token.into());
     let mut waiting = Waiting::new(&config);
     // Send the request first, so that forking the guard overlaps with the round trip. There is still only one thread.
@@ -156,7 +156,7 @@ fn under_lock(
     let job_lives = matches!(end.reason, EndReason::Unkillable | EndReason::AnotherUser);
     let releases = !job_lives && (!report.lost || records.is_some());
     let released = nodes.filter(|_| releases).map(|mut nodes| {
-        let mut until_signal = UntilSignal::new(signals, if end.stop_requested { 1 } else { 2 });
+        let mut until_signal = UntilSignal::new(signals, if end.wrapper_signalled { 1 } else { 2 });
         // Wait longer for Redis if there is a tick to record: an unreleased lock just expires, but an unrecorded tick
         // runs again.
         let marks = records.as_ref().is_some_and(|records| records.tick_record.is_some());
@@ -197,7 +197,7 @@ fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) ->
         _ => RunEnd::Lost(true),
     };
     let holder = Holder::parse(held.value.text())?;
-    let hands_over = end.stop_requested || end.status == Some(JobStatus::Exited(NOT_NOW));
+    let hands_over = end.wrapper_signalled || end.status == Some(JobStatus::Exited(NOT_NOW));
     let counts = by_itself && (report.stop_signal_sent || !hands_over);
     let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
         command: config.fingerprint,

@@ -266,7 +266,7 @@ fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) ->
 /// A newer run of `--newest` was started before this one.
 fn tell_outdated(config: &RunConfig, newest: &Newest) -> Ending {
     if config.verbosity > Verbosity::Quiet {
-        let holder = escape(newest.holder.holder.as_bytes());
+        let holder = escape(newest.holder.user_at_host.as_bytes());
         let ago = newest.holder.held_for(SystemTime::now()).map(|ago| format!(" {} ago", show(ago)));
         let (number, key, ago) = (newest.number, config.options.key(), ago.unwrap_or_default());
         let name = quote(&key.side_key(SideKey::Newest));

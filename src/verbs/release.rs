@@ -29,7 +29,7 @@ pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
         _ => Err(usage(ONE_AT_A_TIME)),
     };
     Client::run(&args.server, |mut client| {
-        client.nodes.unite(&mut client.signals).map_err(Fault::from)?;
+        client.nodes.merge_clusters(&mut client.signals).map_err(Fault::from)?;
         match token {
             Some(token) => Ok(release_ours(&mut client, &names, token)?),
             None => force(&mut client, &only?),
@@ -93,7 +93,7 @@ fn force(client: &mut Client, key: &Key) -> Result<ExitStatus> {
         "none" if key.as_bytes().contains(&b'*') => return Err(usage(ONE_AT_A_TIME).into()),
         "none" => {
             say(&format!("lock {key} is free"));
-            return Ok(ExitStatus::Free);
+            return Ok(ExitStatus::Negative);
         }
         _ => {
             say(&messages::not_ours(key, &found, "free"));

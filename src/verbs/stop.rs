@@ -30,7 +30,7 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
     let limit = config::optional_duration("--wait", args.wait.as_deref())?;
     Client::run(&args.server, |mut client| {
         let status = stop_job(&mut client, &key, limit)?;
-        let is_free = matches!(status, ExitStatus::Success | ExitStatus::Free);
+        let is_free = matches!(status, ExitStatus::Success | ExitStatus::Negative);
         if is_free && let Some(count) = first_of_slots(&mut client, &key) {
             let fact = format!("lock {key} has {count} slots, and stop applies to the first only");
             say(&format!("{fact}; for the next one, run redlock-run stop {}", key.slot(2)));
@@ -62,7 +62,7 @@ fn stop_job(client: &mut Client, key: &Key, limit: Option<Duration>) -> Result<E
 }
 
 fn inspect_lock(Client { nodes, signals, .. }: &mut Client, key: &Key) -> Result<KeyState, Fault> {
-    nodes.unite(signals)?;
+    nodes.merge_clusters(signals)?;
     inspect(nodes, key, &[SideKey::Last], BootTime::NEVER, signals)
 }
 
@@ -74,14 +74,14 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
             (format!("stop takes the exact name of one lock, not a pattern\n{hint}"), ExitStatus::Usage)
         }
         ("none", _) if found.last.is_none() => {
-            (format!("lock {key} is free, and no run of it is known"), ExitStatus::Free)
+            (format!("lock {key} is free, and no run of it is known"), ExitStatus::Negative)
         }
-        ("none", _) => (format!("lock {key} is free: no job holds it"), ExitStatus::Free),
+        ("none", _) => (format!("lock {key} is free: no job holds it"), ExitStatus::Negative),
         ("string", Some(holder)) if holder.program == Holder::ACQUIRE => {
             let release = messages::hint(&format!("to free the lock: redlock-run release --force {key}"));
             (
                 format!("{}: there is no job to end\n{release}", messages::held_by(key, &found.busy)),
-                ExitStatus::Free,
+                ExitStatus::Negative,
             )
         }
         ("string", Some(holder)) => match holders_token(&found.busy.value) {

@@ -132,8 +132,8 @@ impl<'a> Acquisition<'a> {
         report: &mut dyn FnMut(Progress<'_>) -> bool,
     ) -> Result<Option<Held>, NotAcquired> {
         self.receive(interrupt)?;
-        if self.nodes.must_unite() {
-            self.nodes.unite(interrupt)?;
+        if self.nodes.must_merge_clusters() {
+            self.nodes.merge_clusters(interrupt)?;
             self.undo(self.started, interrupt)?;
             self.may_take |= self.nodes.count() == 1;
             return Ok(None);
@@ -183,7 +183,7 @@ impl<'a> Acquisition<'a> {
             votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply.is_ours()))).outcome()
         };
         self.nodes.finish_without_silent(&mut self.round, interrupt, |answers| granted(answers).is_some())?;
-        if !self.nodes.must_unite() && granted(&self.round.answers) != Some(true) {
+        if !self.nodes.must_merge_clusters() && granted(&self.round.answers) != Some(true) {
             // Wait briefly for the other nodes: their replies may show the holder or the cause of the failure.
             let now = BootTime::now();
             let until = now + SLOW_NODES_TIMEOUT.max(2 * now.after(self.sent_at));

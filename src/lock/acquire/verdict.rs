@@ -1,7 +1,7 @@
 //! What the nodes' answers to one attempt mean. Sends nothing and reads no clock.
 
 use crate::clock::BootTime;
-use crate::lease::{Key, LockValue, OuterRuns, Schedule, Tick, Votes};
+use crate::lease::{Key, LearnedSchedule, LockValue, OuterRuns, Tick, Votes};
 use crate::lock::options::NotAcquired;
 use crate::lock::round::fault_of;
 use crate::node::{Answer, Answers, Busy, Fault, Grant};
@@ -48,7 +48,7 @@ pub(super) struct Won {
     pub(super) fencing: Option<u64>,
     /// An outer run shares its lock with us.
     pub(super) joined: bool,
-    pub(super) ticks: Vec<Option<(Tick, Schedule)>>,
+    pub(super) ticks: Vec<Option<(Tick, LearnedSchedule)>>,
 }
 
 /// Whether the attempt may have set the key somewhere.

@@ -19,7 +19,7 @@ pub struct Access {
 }
 
 /// Reloads the passwords and certificates of all nodes before each new connection. Returns `None` on failure.
-pub type Renewal = Arc<dyn Fn() -> Option<Vec<Access>> + Send + Sync>;
+pub type Reload = Arc<dyn Fn() -> Option<Vec<Access>> + Send + Sync>;
 
 impl Access {
     /// To a node without TLS.
@@ -36,15 +36,15 @@ const FILE_IS_LATE: Duration = Duration::from_secs(120);
 pub(in crate::node) struct CurrentAccess {
     pub(in crate::node) access: Access,
     /// The reload function, and this node's index in its result.
-    pub(in crate::node) renewal: Option<(Renewal, usize)>,
+    pub(in crate::node) reload: Option<(Reload, usize)>,
     /// When the last successful request was sent.
     pub(in crate::node) last_success: Option<BootTime>,
 }
 
 impl CurrentAccess {
-    pub(super) fn renew(&mut self) {
-        if let Some((renewal, index)) = &self.renewal
-            && let Some(mut all) = renewal()
+    pub(super) fn reload(&mut self) {
+        if let Some((reload, index)) = &self.reload
+            && let Some(mut all) = reload()
         {
             self.access = all.swap_remove(*index);
         }
@@ -52,6 +52,6 @@ impl CurrentAccess {
 
     /// Whether a refused password may soon be replaced in its file.
     pub(in crate::node) fn password_may_be_late(&self) -> bool {
-        self.renewal.is_some() && self.last_success.is_some_and(|at| BootTime::now() < at + FILE_IS_LATE)
+        self.reload.is_some() && self.last_success.is_some_and(|at| BootTime::now() < at + FILE_IS_LATE)
     }
 }

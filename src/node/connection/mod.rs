@@ -12,7 +12,7 @@ mod stream;
 mod tls;
 
 use access::CurrentAccess;
-pub use access::{Access, Renewal};
+pub use access::{Access, Reload};
 pub(in crate::node) use location::{FindMaster, Place, resolve};
 pub(in crate::node) use session::RawAnswer;
 pub use tls::{OwnCertificate, Tls};
@@ -104,7 +104,7 @@ impl Connection {
     pub(super) fn new(access: Access, timeouts: Timeouts) -> Self {
         Self {
             location: Location::new(access.address.clone()),
-            current: CurrentAccess { access, renewal: None, last_success: None },
+            current: CurrentAccess { access, reload: None, last_success: None },
             timeouts,
             wants_to_listen: false,
             has_listened: None,
@@ -118,16 +118,16 @@ impl Connection {
     }
 
     /// A further connection to the same node, which also works after a change of the working directory.
-    pub(super) fn again(&self) -> Self {
+    pub(super) fn duplicate(&self) -> Self {
         let mut access = self.current.access.clone();
         if let Endpoint::Unix(path) = &mut access.address.endpoint
             && let Ok(absolute) = std::path::absolute(&path)
         {
             *path = absolute;
         }
-        let mut again = Self::new(access, self.timeouts);
-        again.current.renewal.clone_from(&self.current.renewal);
-        again
+        let mut duplicate = Self::new(access, self.timeouts);
+        duplicate.current.reload.clone_from(&self.current.reload);
+        duplicate
     }
 
     /// Sends a request as far as that is possible without waiting and without a thread.
@@ -155,7 +155,7 @@ impl Connection {
             }
         }
         if let State::Closed = self.state {
-            self.current.renew();
+            self.current.reload();
             self.step = (now, outgoing.limit.min(now + self.timeouts.connect));
             self.state = match self.location.endpoint() {
                 Endpoint::Unix(path) => match SockAddr::unix(path) {

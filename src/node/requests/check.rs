@@ -1,7 +1,7 @@
 //! What `redlock-run check` asks a server about itself.
 
 use super::script::eval;
-use super::{Order, Question, TO_HOLD};
+use super::{Question, TO_HOLD, YesNoRequest};
 use crate::lease::{Key, SideKey};
 use crate::node::fault::Fault;
 use redis::Value;
@@ -25,8 +25,8 @@ fn facts(reply: Value) -> Result<Facts, Fault> {
 pub const NEEDED: &[&str] = TO_HOLD.split_at(11).0;
 
 /// Runs `command` directly on a trial lock, because Redis 7.0 does not name a command that it denies inside a script.
-pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> Order<'a> {
-    Order::new(key, move |_| {
+pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> YesNoRequest<'a> {
+    YesNoRequest::new(key, move |_| {
         let mut cmd = redis::cmd(command);
         match command {
             "eval" => cmd.arg("return 0").arg(0),
@@ -41,9 +41,9 @@ pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> Order<'a> {
 }
 
 /// Removes a trial lock with all of its side keys.
-pub fn erase(key: &Key) -> Order<'_> {
+pub fn erase(key: &Key) -> YesNoRequest<'_> {
     // Use a script, like the writes that created the lock: with min-replicas-to-write, Redis 6.2.6 may refuse a plain
     // DEL.
     let script = "return redis.call('DEL', unpack(KEYS))";
-    Order::new(key, move |names| eval(script.as_bytes(), key, &SideKey::ALL, names))
+    YesNoRequest::new(key, move |names| eval(script.as_bytes(), key, &SideKey::ALL, names))
 }

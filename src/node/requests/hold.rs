@@ -5,7 +5,7 @@ use super::script::{ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, call, json, toke
 use super::{Request, TO_HOLD, left, text};
 use crate::duration::millis;
 use crate::lease::{
-    Fingerprint, Key, LockValue, Newest, OuterRuns, Period, Record, RunEnd, Schedule, SideKey, Tick,
+    Fingerprint, Key, LearnedSchedule, LockValue, Newest, OuterRuns, Period, Record, RunEnd, SideKey, Tick,
     TickRecord, Token,
 };
 use crate::node::connection::Effect;
@@ -49,7 +49,11 @@ impl Request for Acquire<'_> {
             [Value::Int(1), fencing, requested_at, tick_record] => {
                 let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
                 let tick = |(period, _): (Period, _)| {
-                    Some(Schedule::after(before.as_ref(), period, text(requested_at).ok()?.parse().ok()?))
+                    Some(LearnedSchedule::after(
+                        before.as_ref(),
+                        period,
+                        text(requested_at).ok()?.parse().ok()?,
+                    ))
                 };
                 Ok(Grant::Taken { fencing: text(fencing)?.parse().ok(), tick: self.once_per.and_then(tick) })
             }
@@ -101,7 +105,7 @@ pub enum Grant {
         /// `None` if fencing tokens are turned off.
         fencing: Option<u64>,
         /// With `--once-per`: the tick and schedule to store on this node when the run completes.
-        tick: Option<(Tick, Schedule)>,
+        tick: Option<(Tick, LearnedSchedule)>,
     },
     /// The outer run with this token shares the lock with us.
     Joined(Token),
@@ -302,6 +306,6 @@ impl RunRecords {
 pub struct FinishedTick {
     pub command: Fingerprint,
     /// One entry per node, by that node's clock; `None` if the node did not grant the lock.
-    pub ticks: Vec<Option<(Tick, Schedule)>>,
+    pub ticks: Vec<Option<(Tick, LearnedSchedule)>>,
     pub period: Period,
 }

@@ -1,7 +1,7 @@
 //! Who has a lock, and which locks there are.
 
 use super::script::{INSPECT, KeyNames, call};
-use super::{Order, Question, Request, TO_INSPECT, left, text};
+use super::{Question, Request, TO_INSPECT, YesNoRequest, left, text};
 use crate::lease::{Key, Record, SideKey, TickRecord};
 use crate::node::cluster::Cluster;
 use crate::node::fault::Fault;
@@ -137,8 +137,8 @@ fn matches(pattern: &[u8], key: &Key) -> bool {
 }
 
 /// Tests access to a side key, or with `None` to the lock's key. The request fails if access is denied.
-pub(in crate::node) fn may_use(key: &Key, side_key: Option<SideKey>) -> Order<'_> {
-    Order::new(key, move |names| {
+pub(in crate::node) fn may_use(key: &Key, side_key: Option<SideKey>) -> YesNoRequest<'_> {
+    YesNoRequest::new(key, move |names| {
         let name = side_key.map_or_else(|| key.as_bytes().to_vec(), |side_key| names.name(key, side_key));
         redis::cmd("EVAL").arg("return 0").arg(1).arg(name).take()
     })

@@ -58,18 +58,18 @@ pub trait Request {
 }
 
 /// A request whose result is true if Redis replies 1.
-pub struct Order<'a> {
+pub struct YesNoRequest<'a> {
     key: &'a Key,
     pack: Box<dyn Fn(&KeyNames) -> Cmd + 'a>,
 }
 
-impl<'a> Order<'a> {
+impl<'a> YesNoRequest<'a> {
     fn new(key: &'a Key, pack: impl Fn(&KeyNames) -> Cmd + 'a) -> Self {
         Self { key, pack: Box::new(pack) }
     }
 }
 
-impl Request for Order<'_> {
+impl Request for YesNoRequest<'_> {
     type Reply = bool;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {

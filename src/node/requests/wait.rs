@@ -1,7 +1,7 @@
 //! Waiting for a release. The release pushes a wake-up to a list, and Redis delivers it to one blocked waiter.
 
 use super::script::{KeyNames, PASS_ON, PUT_BACK, call, eval};
-use super::{Order, Request, TO_HOLD, parse};
+use super::{Request, TO_HOLD, YesNoRequest, parse};
 use crate::lease::{Key, SideKey, Token};
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
@@ -50,11 +50,13 @@ pub enum Woken {
 }
 
 /// Puts an element of another application back into the list that it was taken from.
-pub fn put_back<'a>(key: &'a Key, element: &'a [u8]) -> Order<'a> {
-    Order::new(key, move |names| eval(PUT_BACK, key, &[SideKey::Wake], names).arg(element).take())
+pub fn put_back<'a>(key: &'a Key, element: &'a [u8]) -> YesNoRequest<'a> {
+    YesNoRequest::new(key, move |names| eval(PUT_BACK, key, &[SideKey::Wake], names).arg(element).take())
 }
 
 /// For a waiter that stops waiting and may have taken a wake-up: leaves a new one if the lock is free.
-pub fn pass_on(key: &Key) -> Order<'_> {
-    Order::new(key, move |names| call(PASS_ON, key, &Token::random().to_string(), &[SideKey::Wake], names))
+pub fn pass_on(key: &Key) -> YesNoRequest<'_> {
+    YesNoRequest::new(key, move |names| {
+        call(PASS_ON, key, &Token::random().to_string(), &[SideKey::Wake], names)
+    })
 }

@@ -69,7 +69,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
         report.say(Verdict::Warn, "address", text, hint);
     }
     // Treat all addresses of one cluster as a single node, as a run does.
-    nodes.unite(&mut Never).expect("not interruptible");
+    nodes.merge_clusters(&mut Never).expect("not interruptible");
     let (mut faults, mut servers) = (Vec::new(), Vec::new());
     for index in 0..nodes.count() {
         report.node = nodes.address(index).to_string();
@@ -91,7 +91,7 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     Ok(match faults.first() {
         Some(fault) if nodes.count() - faults.len() < needed => messages::status(fault.kind).into(),
         _ if named_twice => ExitStatus::Config.into(),
-        _ if report.findings.iter().any(wrong) => ExitStatus::Free.into(),
+        _ if report.findings.iter().any(wrong) => ExitStatus::Negative.into(),
         _ => ExitStatus::Success.into(),
     })
 }
@@ -220,13 +220,13 @@ fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(
         ask(nodes, index, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
         Ok(())
     });
-    let outcome = each_right(nodes, index, &scratch, outcome);
+    let outcome = check_permissions(nodes, index, &scratch, outcome);
     let erased = ask(nodes, index, erase(&scratch));
     outcome.and(erased).map(|_| waited)
 }
 
 /// Tries each required Redis command separately, so that the error names the denied one, even if runs rarely use it.
-fn each_right(
+fn check_permissions(
     nodes: &mut Nodes,
     index: usize,
     scratch: &Key,

@@ -75,9 +75,9 @@ impl View {
         };
         let status = match self {
             Self::Locks if is_any(Standing::NotALock) => ExitStatus::NotALock,
-            Self::Locks if is_any(Standing::Free) => ExitStatus::Free,
-            Self::History if states().all(|state| state.runs.is_empty()) => ExitStatus::Free,
-            Self::Checks(_) if !text.is_empty() => ExitStatus::Free,
+            Self::Locks if is_any(Standing::Free) => ExitStatus::Negative,
+            Self::History if states().all(|state| state.runs.is_empty()) => ExitStatus::Negative,
+            Self::Checks(_) if !text.is_empty() => ExitStatus::Negative,
             _ => ExitStatus::Success,
         };
         Ok((text, status))

@@ -39,7 +39,7 @@ pub(super) fn last(run: Option<&Run>) -> String {
 /// A run's result, end time, duration (`None` if the clocks disagree) and holder.
 pub(super) fn columns(run: &Run) -> [Option<String>; 4] {
     let took = run.took_ms.map(|ms| show(Duration::from_millis(ms)));
-    let holder = escape(run.record.holder.holder.as_bytes());
+    let holder = escape(run.record.holder.user_at_host.as_bytes());
     [Some(how_it_ended(&run.record.end)), Some(when(run.record.ended_at())), took, Some(holder)]
 }
 

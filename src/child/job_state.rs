@@ -24,10 +24,10 @@ pub(super) enum Phase {
 }
 
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct JobState {
     pub(super) phase: Phase,
-    /// See [`End::stop_requested`].
-    pub(super) stop_requested: bool,
+    /// See [`End::wrapper_signalled`].
+    pub(super) wrapper_signalled: bool,
     /// The largest part of the job that is known to have ended.
     pub(super) has_ended: Option<MustEnd>,
     /// The job was sent TERM or KILL because its lease ran out or was lost.
@@ -38,7 +38,7 @@ pub(super) struct Progress {
     pub(super) reason_at_adoption: Option<EndReason>,
 }
 
-impl Progress {
+impl JobState {
     /// The leader's pid, or 0 if there is no leader.
     pub(super) const fn pid(&self) -> i32 {
         match self.phase {
@@ -83,6 +83,6 @@ impl Progress {
             }
             _ => return None,
         };
-        Some(End { reason, status, stop_requested: self.stop_requested })
+        Some(End { reason, status, wrapper_signalled: self.wrapper_signalled })
     }
 }
