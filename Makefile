@@ -37,7 +37,7 @@ test-built: build ## run the tests on the optimised program, as users get it; AR
 		ARGS='--test tests -- --skip version_prints --skip the_man_page_is_fresh $(ARGS)'
 
 # On each: the lock, and what is said about the server. Not what needs a newer Redis (clusters, Sentinels, TLS).
-LOCK = acl:: acquire:: check:: contention:: faults:: fencing:: foreign_keys:: holds:: lease_loss:: losses:: \
+LOCK = acl:: acquire:: check:: contention:: faults:: fencing:: foreign_keys:: acquire_verb:: lease_loss:: random_loss:: \
 	lost_replies:: nested:: passwords:: proxies:: refusals:: release:: renewal:: replies:: round_trips:: schedules:: \
 	several_nodes:: slots:: status:: stored:: ticks:: wait::
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::layers::sources;
+use super::layers::sources;
 
 /// The segments of a path, as in `["crate", "node", "Nodes"]`.
 type Segments = Vec<String>;

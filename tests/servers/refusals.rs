@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use crate::faults::refused;
+use super::faults::refused;
 use crate::support::jobs::{Gate, KEY, sh};
 use crate::support::server;
 use crate::support::wait::SOON;

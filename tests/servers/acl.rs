@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use crate::faults::refused;
+use super::faults::refused;
 use crate::support::jobs::{KEY, assert_life_cycle, holding, sh};
 use crate::support::wait::SOON;
 use crate::support::{Outcome, Run, Server, downloads, wait_until};

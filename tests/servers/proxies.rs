@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use crate::faults::refused;
+use super::faults::refused;
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::stays;
 use crate::support::{Proxy, Server};

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::documentation::links_lead_somewhere;
+use crate::command_line::documentation::links_lead_somewhere;
 use crate::support::jobs::write_executable;
 use crate::support::{JobDir, Outcome, Run, tools};
 

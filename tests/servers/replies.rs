@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::faults::{refused, tried};
+use super::faults::{refused, tried};
 use crate::support::Run;
 use crate::support::fake::Fake;
 use crate::support::jobs::KEY;

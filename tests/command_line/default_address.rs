@@ -94,7 +94,7 @@ fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
 
 /// The line of the README's crontab, as cron runs it, with `job` in place of the README's.
 fn crontab_line(job: &Path) -> String {
-    let readme = include_str!("../README.md");
+    let readme = include_str!("../../README.md");
     let line = readme.lines().find(|line| line.starts_with("0 3 * * *")).expect("a crontab");
     let (_, options) = line.split_once("redlock-run ").expect("a redlock-run command");
     let options = options.strip_suffix("backup").expect("the job at the end of the line");

@@ -1,0 +1,40 @@
+//! Options, verbs, settings and output.
+
+/// `acquire` and `release`.
+mod acquire_verb;
+/// Bad input.
+mod bad_input;
+/// `check`.
+mod check;
+/// Arguments, durations, help.
+mod cli;
+/// Compatibility with released programs.
+mod compatibility;
+/// Tab completion in real shells.
+mod completions;
+/// Runs without a configured Redis address.
+mod default_address;
+/// The commands of the documentation.
+pub(crate) mod documentation;
+/// Hosts that only the system's own resolver knows.
+mod host_names;
+/// What scripts rely on: options, verbs, variables, statuses, JSON.
+mod interface;
+/// Running out of descriptors, memory or disk space.
+mod limits;
+/// Checks and metrics.
+mod monitoring;
+/// What is printed and what is not.
+mod output;
+/// The settings file.
+mod settings;
+/// Hints for common mistakes on the command line.
+mod slips;
+/// `status`: holders and past runs.
+mod status;
+/// A stderr that is closed or full.
+mod stderr_trouble;
+/// The forms and precedence of Redis addresses.
+mod urls;
+/// Quotes, white space and encodings in values.
+mod values;

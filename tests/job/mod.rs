@@ -1,0 +1,26 @@
+//! The command and its processes.
+
+/// Runs as the first process of a container.
+mod containers;
+/// The order in which the job, the lease and the run end.
+mod endings;
+/// The exit statuses of the job and of redlock-run.
+mod exit_status;
+/// All of the job's processes end in time, even if the wrapper or the guard is killed or stopped.
+mod guard;
+/// Signals before the job starts.
+mod interrupts;
+/// Unusual jobs and systems.
+mod odd_jobs;
+/// Containers in which no thread can be started.
+mod old_docker;
+/// Signals that race with the job's start, its exit or the release.
+mod races;
+/// The pid variables of a service manager.
+mod services;
+/// Signals while the job runs.
+mod signals;
+/// Job control, keys, prompts, modes: in a real terminal with a real shell.
+mod terminal;
+/// The job cannot tell that it is wrapped.
+mod transparency;

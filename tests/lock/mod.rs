@@ -1,0 +1,52 @@
+//! Taking, keeping and giving back the lock.
+
+/// Acquiring a free lock.
+mod acquire;
+/// Mutual exclusion under load.
+mod contention;
+/// The job is dead before its lease expires, in repeated trials.
+mod deadline;
+/// Fencing tokens always increase.
+mod fencing;
+/// Runs, stops and pauses in random order.
+mod fleet;
+/// Keys of other applications.
+mod foreign_keys;
+/// Other tools on the same key.
+mod interop;
+/// Losing the lock: it is deleted or overwritten, or Redis stops replying.
+mod lease_loss;
+/// Attempts whose replies are lost.
+mod lost_replies;
+/// Runs inside a run of the same key.
+mod nested;
+/// `--newest`: skipping older deployments.
+mod newest;
+/// Redis notifies a holder as soon as its lock is lost.
+mod notifications;
+/// Pausing jobs by acquiring many locks at once.
+mod pause;
+/// A lock lost at a random moment gives exit status 79, even if the job succeeds.
+mod random_loss;
+/// The records of recent runs.
+mod records;
+/// Releasing the lock.
+mod release;
+/// Renewing the lease without disturbing the job.
+mod renewal;
+/// The number of round trips per run.
+mod round_trips;
+/// Which tick a run belongs to, in simulated time.
+pub(crate) mod schedules;
+/// A majority of independent servers.
+mod several_nodes;
+/// `--slots`: several runs at once.
+mod slots;
+/// `stop`: ending the job that holds a lock.
+mod stop;
+/// Locks, records and ticks of earlier releases.
+mod stored;
+/// One run per tick of a crontab over many hosts.
+mod ticks;
+/// Waiting for a held lock.
+mod wait;

@@ -1,0 +1,10 @@
+//! The sources and the packages.
+
+/// No circular dependencies between source files.
+mod circles;
+/// The manual page is up to date.
+mod generated_files;
+/// The order of the layers.
+mod layers;
+/// Version numbers and package contents.
+mod packages;
