@@ -8,13 +8,14 @@
 //!
 //! | layer | modules | |
 //! |---|---|---|
-//! | 0 | [`exit_status`], [`stderr`], [`escape`], [`duration`], [`clock`], [`threads`], `nss` | exit codes, output, time, threads, name lookup |
+//! | 0 | [`exit_status`], [`stderr`], [`escape`], [`duration`], [`clock`], [`calendar`], [`threads`], `nss` | exit codes, output, time, threads, name lookup |
 //! | 1 | [`lease`] | the lock's data types, without I/O |
 //! | 2 | [`node`] | connections and requests to Redis |
 //! | 3 | [`lock`], [`child`] | holding the lock; running the job (neither uses the other) |
 //! | 4 | [`cli`], [`config`], [`messages`] | argument parsing, settings, message texts |
 //! | 5 | [`run`], [`verbs`] | the commands |
 
+pub mod calendar;
 pub mod clock;
 pub mod duration;
 pub mod escape;

@@ -1,5 +1,6 @@
 //! Sentences that several commands print, and the exit status of a fault.
 
+use crate::calendar;
 use crate::config::{CannotRun, DEFAULT_URL, SETTINGS_FILE};
 use crate::duration::show;
 use crate::escape::{escape, quote};
@@ -7,7 +8,6 @@ use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{Holder, Key, Period, RunEnd, TickRecord, Token};
 use crate::node::{Busy, Fault, FaultKind, KeyState};
 use crate::stderr::{self, reason};
-use chrono::{DateTime, Local};
 use std::time::{Duration, SystemTime};
 
 pub fn holder(busy: &Busy) -> String {
@@ -67,7 +67,7 @@ pub fn held(key: &Key, busy: &Busy) -> String {
 pub fn end_of(token: Token) -> String {
     token.runs_out().map_or_else(
         || "the --ttl of its acquire is over".to_owned(),
-        |end| DateTime::<Local>::from(end).format("%H:%M:%S on %Y-%m-%d").to_string(),
+        |end| calendar::local(end).strftime("%H:%M:%S on %Y-%m-%d").to_string(),
     )
 }
 

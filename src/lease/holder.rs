@@ -1,8 +1,8 @@
 //! The value at the key: one line of JSON with the token first, then facts about the holder.
 
 use super::Token;
+use crate::calendar;
 use crate::escape::escape;
-use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
@@ -73,7 +73,7 @@ impl Holder {
     pub fn new_attempt(&self, now: SystemTime) -> LockValue {
         let token = self.lasts.map_or_else(Token::random, |lasts| Token::running_out(now + lasts));
         let mut value = Value { token: token.to_string(), holder: self.clone() };
-        value.holder.since = DateTime::<Utc>::from(now).to_rfc3339_opts(SecondsFormat::Millis, true);
+        value.holder.since = calendar::in_utc_with_millis(now);
         loop {
             let text = serde_json::to_vec(&value).unwrap_or_default();
             if text.len() > LONGEST_VALUE && value.holder.launches.take().is_some() {
@@ -118,8 +118,8 @@ impl Holder {
 
     /// Truncates `since` to whole seconds: jq's `fromdate` and strptime(3) accept no fraction.
     pub fn in_whole_seconds(mut self) -> Self {
-        if let Ok(since) = DateTime::parse_from_rfc3339(&self.since) {
-            self.since = since.to_utc().to_rfc3339_opts(SecondsFormat::Secs, true);
+        if let Some(since) = self.since() {
+            self.since = calendar::in_utc(since);
         }
         self
     }
@@ -130,7 +130,7 @@ impl Holder {
     }
 
     pub fn since(&self) -> Option<SystemTime> {
-        DateTime::parse_from_rfc3339(&self.since).ok().map(SystemTime::from)
+        calendar::parse(&self.since)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use chrono::DateTime;
+use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use serde::Deserialize;
 
@@ -118,7 +118,7 @@ impl Verdict {
         let Some(value) = node.server.redis.get(KEY) else { return };
         let lock: LockValue = serde_json::from_str(&value).expect("a lock written by redlock-run");
         let run = &round.runs[lock.note.parse::<usize>().expect("the number of a run")];
-        let requested_at = DateTime::parse_from_rfc3339(&lock.since).expect("a time").timestamp_millis();
+        let requested_at = lock.since.parse::<Timestamp>().expect("a time").as_millisecond();
         let requested_at = WallClock::read().moment(requested_at);
         if run.signal == Some(Signal::SIGKILL) {
             self.count("locks left by runs that were killed", 1);

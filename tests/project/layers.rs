@@ -32,7 +32,7 @@ const RULES: &[Rule] = &[
 
 /// Layer 0: exit statuses, text, threads and time.
 const BASE_LAYER: &[&str] =
-    &["exit_status.rs", "stderr.rs", "threads.rs", "escape.rs", "duration.rs", "clock.rs"];
+    &["exit_status.rs", "stderr.rs", "threads.rs", "escape.rs", "duration.rs", "clock.rs", "calendar.rs"];
 
 /// Each layer's paths, and what it must not use. Files that are not listed are above all these layers.
 const LAYERS: &[(&[&str], &[&str])] = &[

@@ -1,10 +1,10 @@
 //! The state of a lock. `--json` prints these types, so members may be added but never changed or removed.
 
+use crate::calendar::in_utc;
 use crate::duration::millis;
 use crate::escape::reorders;
 use crate::lease::{Holder, Key, Record, RunEnd, TickRecord, moment};
 use crate::node::KeyState;
-use chrono::{DateTime, SecondsFormat, Utc};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::SystemTime;
@@ -166,8 +166,4 @@ pub(super) fn json(value: &impl Serialize) -> serde_json::Result<String> {
         }
     }
     Ok(text + "\n")
-}
-
-fn in_utc(time: SystemTime) -> String {
-    DateTime::<Utc>::from(time).to_rfc3339_opts(SecondsFormat::Secs, true)
 }

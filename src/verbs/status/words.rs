@@ -1,10 +1,10 @@
 //! Human-readable descriptions of locks and runs.
 
 use super::state::{Run, Standing, State};
+use crate::calendar::local;
 use crate::duration::show;
 use crate::escape::escape;
 use crate::messages::how_it_ended;
-use chrono::{DateTime, Local};
 use std::time::{Duration, SystemTime};
 
 /// `held 5m12s by ci@runner-7 (pid 4211, deploy.sh)`
@@ -45,10 +45,10 @@ pub(super) fn columns(run: &Run) -> [Option<String>; 4] {
 
 /// `today 03:00`, `yesterday 17:02`, `2026-11-30 17:02`: the time on this host's clock.
 pub(super) fn when(time: SystemTime) -> String {
-    let time = DateTime::<Local>::from(time);
-    match Local::now().date_naive().signed_duration_since(time.date_naive()).num_days() {
-        0 => time.format("today %H:%M").to_string(),
-        1 => time.format("yesterday %H:%M").to_string(),
-        _ => time.format("%Y-%m-%d %H:%M").to_string(),
+    let time = local(time);
+    match local(SystemTime::now()).date().duration_since(time.date()).as_hours() / 24 {
+        0 => time.strftime("today %H:%M").to_string(),
+        1 => time.strftime("yesterday %H:%M").to_string(),
+        _ => time.strftime("%Y-%m-%d %H:%M").to_string(),
     }
 }
