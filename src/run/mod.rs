@@ -2,27 +2,28 @@
 //!
 //! This module connects the lock and the job. The renewer writes each lease into the shared state, where the guard reads
 //! it. The loop in `under_lock` handles the events of both renewer and job. The lock is released only after the job has
-//! ended.
+//! ended. `state` follows what happens to the lock, `outcome` decides what the job's end leads to, and `report` prints.
 
+mod outcome;
 mod report;
+mod state;
 mod waiting;
 
 use crate::child::{
-    End, EndReason, JobEvent, JobStatus, Policy, Prepared, ReleaseLock, SharedState, Signals, StartError,
-    signal_name,
+    End, EndReason, JobEvent, Policy, Prepared, ReleaseLock, SharedState, Signals, StartError,
 };
 use crate::cli::RunArgs;
 use crate::clock::BootTime;
 use crate::config::{RunConfig, Verbosity};
-use crate::exit_status::{Ending, ExitStatus, NOT_NOW, UserError};
-use crate::lease::{Holder, Record, RunEnd, Token};
+use crate::exit_status::{Ending, ExitStatus, UserError};
+use crate::lease::{Holder, Record, Token};
 use crate::lock::{Acquisition, Held, LockOptions, Released, Renewer, RenewerFds, release};
-use crate::messages;
 use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, pause};
 use crate::stderr::say;
 use crate::threads;
 use anyhow::{Context, Result};
 use report::RunReport;
+use state::{LockState, Stop};
 use std::ffi::CString;
 use std::os::fd::BorrowedFd;
 use std::time::SystemTime;
@@ -75,7 +76,7 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
     under_lock(&config, renewer, &held, shared, prepared, &mut signals)
 }
 
-/// Converts the error to the form that [`messages::system`] expects.
+/// Converts the error to the form that [`crate::messages::system`] expects.
 fn refused((what, reason): StartError) -> anyhow::Error {
     anyhow::Error::new(reason).context(what)
 }
@@ -110,7 +111,7 @@ fn under_lock(
     let (options, token) = (&config.options, held.value.token());
     let key = &options.slots[held.slot];
     shared.extend(held.lease);
-    let mut report = RunReport::new(config, held.lease);
+    let (mut lock, mut report) = (LockState::new(held.lease), RunReport::new(config));
     let started = environment(options, held).and_then(|additions| {
         // These signals came before the job existed: it gets them first.
         prepared.start(&additions, signals.take_all()).map_err(refused)
@@ -128,17 +129,18 @@ fn under_lock(
         report.job = job.pid();
         match event {
             JobEvent::Over(end) => break end,
-            JobEvent::Termed => report.tell_lease_ends(),
+            JobEvent::Termed => report.tell_lease_ends(&lock),
             JobEvent::GuardDied => report.tell_guard_died(),
             JobEvent::Woken => {
                 if BootTime::now() >= renewer.start_by() {
                     renewer.start(Box::new(move |lease| shared.extend(lease)));
                 }
-                renewer.events().for_each(|news| report.handle(news));
-                if report.is_to_stop() && job.stop(config.signal) {
+                hear(&renewer, &mut lock, &report);
+                if lock.is_to_stop() && job.stop(config.signal) {
+                    lock.stop = Stop::Signalled;
                     report.tell_stopped(held.slot);
                 }
-                if report.lost && config.stops_on_loss {
+                if lock.is_lost() && config.stops_on_loss {
                     job.lose(options.timing.grace());
                 }
             }
@@ -150,17 +152,15 @@ fn under_lock(
     // All processes that had to end have ended. Let the guard exit while we release the lock.
     job.dismiss_guard();
     let nodes = renewer.stop();
-    renewer.events().for_each(|news| report.handle(news));
-    let records = records(config, held, &report, end);
-    // If the job survived KILL, keep the lock until its lease expires.
-    let job_lives = matches!(end.reason, EndReason::Unkillable | EndReason::AnotherUser);
-    let releases = !job_lives && (!report.lost || records.is_some());
+    hear(&renewer, &mut lock, &report);
+    let records = records(config, held, &lock, end);
+    let releases = !outcome::job_lives(end) && (!lock.is_lost() || records.is_some());
     let released = nodes.filter(|_| releases).map(|mut nodes| {
         let mut until_signal = UntilSignal::new(signals, if end.wrapper_signalled { 1 } else { 2 });
         // Wait longer for Redis if there is a tick to record: an unreleased lock just expires, but an unrecorded tick
         // runs again.
         let marks = records.as_ref().is_some_and(|records| records.tick_record.is_some());
-        let until = if marks { report.lease.valid_until } else { BootTime::now() };
+        let until = if marks { lock.lease.valid_until } else { BootTime::now() };
         let released = release(&mut nodes, key, token, records.as_ref(), until, &mut until_signal);
         if released == Released::Lost
             && let Some(records) = records.and_then(RunRecords::lost)
@@ -170,35 +170,28 @@ fn under_lock(
         released
     });
     job.wait_for_guard();
-    Ok(report.ending(end, released.as_ref().filter(|_| !report.lost)))
+    let released = released.as_ref().filter(|_| !lock.is_lost());
+    report.tell_end(end, &lock, released);
+    Ok(outcome::ending(end, &lock, released))
+}
+
+/// Takes the renewer's events.
+fn hear(renewer: &Renewer, lock: &mut LockState, report: &RunReport<'_>) {
+    for event in renewer.events() {
+        report.tell(&event, lock);
+        lock.follow(event);
+    }
 }
 
 /// The records to store in Redis: how the run ended, and whether it finished the `--once-per` tick, so that other hosts
 /// skip it.
-///
-/// | the end | counts as this tick's run |
-/// |---|---|
-/// | the command ended by itself, whatever the status or signal | yes |
-/// | it ended after `redlock-run stop`, with any status, while the lock was held and the guard was alive | yes |
-/// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
-/// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
-/// | any other: a killed guard, a loss seen before the release, an expired lease, a failed start | no |
-fn records(config: &RunConfig, held: &Held, report: &RunReport<'_>, end: End) -> Option<RunRecords> {
+fn records(config: &RunConfig, held: &Held, lock: &LockState, end: End) -> Option<RunRecords> {
     if !config.keeps_records || held.joined {
         return None;
     }
-    let by_itself = end.reason == EndReason::Itself && !report.lost;
-    let how = match (by_itself, end.reason, end.status) {
-        (true, _, Some(JobStatus::Exited(status))) => RunEnd::Status(status),
-        (true, _, Some(JobStatus::Killed(signal)))
-        | (_, EndReason::GuardKilled, Some(JobStatus::Killed(signal))) => RunEnd::Signal(signal_name(signal)),
-        (_, EndReason::ExecFailed(errno), _) => RunEnd::Status(messages::not_executed(errno) as u8),
-        (_, EndReason::NoGuard | EndReason::ForkFailed(_), _) => RunEnd::Status(ExitStatus::System as u8),
-        _ => RunEnd::Lost(true),
-    };
+    let how = outcome::recorded_end(end, lock);
     let holder = Holder::parse(held.value.text())?;
-    let hands_over = end.wrapper_signalled || end.status == Some(JobStatus::Exited(NOT_NOW));
-    let counts = by_itself && (report.stop_signal_sent || !hands_over);
+    let counts = outcome::completes_tick(end, lock);
     let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
         command: config.fingerprint,
         ticks: held.ticks.clone(),

@@ -1,0 +1,157 @@
+//! What the end of a job leads to: the run's exit status, its record, and whether its tick is done. No input or output.
+
+use super::state::{LockState, Standing, Stop};
+use crate::child::{End, EndReason, JobStatus, signal_name};
+use crate::exit_status::{Ending, ExitStatus, NOT_NOW};
+use crate::lease::RunEnd;
+use crate::lock::Released;
+use crate::messages::not_executed;
+
+/// How the run exits. `released` is `None` if the release was not tried, or the lock was lost before it.
+///
+/// | the job | the lock | status |
+/// |---|---|---|
+/// | was stopped because the lease ended, or survived KILL | | 79 |
+/// | ended by itself with 0 | is lost, or lapsed and no release shows that it was still ours | 79 |
+/// | ended by itself otherwise | | the job's own |
+/// | could not be executed | | 126, 127 |
+/// | could not be started | | 71 |
+pub(super) fn ending(end: End, lock: &LockState, released: Option<&Released>) -> Ending {
+    let lost = match lock.standing {
+        Standing::Held => released == Some(&Released::Lost),
+        Standing::Lapsed => released != Some(&Released::Yes),
+        Standing::Lost => true,
+    };
+    match (end.reason, end.status) {
+        (EndReason::Itself, Some(JobStatus::Exited(0))) if lost => ExitStatus::LockLost.into(),
+        (EndReason::Itself, Some(JobStatus::Exited(code))) => Ending::Code(code),
+        (EndReason::Itself | EndReason::GuardKilled, Some(JobStatus::Killed(signal))) => {
+            Ending::Signal(signal)
+        }
+        (EndReason::Itself | EndReason::GuardKilled, _) => ExitStatus::Bug.into(),
+        (EndReason::ExecFailed(errno), _) => not_executed(errno).into(),
+        (EndReason::ForkFailed(_) | EndReason::NoGuard, _) => ExitStatus::System.into(),
+        (EndReason::Lease | EndReason::NeverStarted | EndReason::Unkillable | EndReason::AnotherUser, _) => {
+            ExitStatus::LockLost.into()
+        }
+    }
+}
+
+/// The end that the run's record shows, unless the release finds the lock lost.
+pub(super) fn recorded_end(end: End, lock: &LockState) -> RunEnd {
+    match (by_itself(end, lock), end.reason, end.status) {
+        (true, _, Some(JobStatus::Exited(status))) => RunEnd::Status(status),
+        (true, _, Some(JobStatus::Killed(signal)))
+        | (_, EndReason::GuardKilled, Some(JobStatus::Killed(signal))) => RunEnd::Signal(signal_name(signal)),
+        (_, EndReason::ExecFailed(errno), _) => RunEnd::Status(not_executed(errno) as u8),
+        (_, EndReason::NoGuard | EndReason::ForkFailed(_), _) => RunEnd::Status(ExitStatus::System as u8),
+        _ => RunEnd::Lost(true),
+    }
+}
+
+/// Whether the run counts for its tick, so that other hosts skip that.
+///
+/// | the end | counts as this tick's run |
+/// |---|---|
+/// | the command ended by itself, whatever the status or signal | yes |
+/// | it ended after `redlock-run stop`, with any status, while the lock was held and the guard was alive | yes |
+/// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
+/// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
+/// | any other: a killed guard, a loss seen before the release, an expired lease, a failed start | no |
+pub(super) fn completes_tick(end: End, lock: &LockState) -> bool {
+    let hands_over = end.wrapper_signalled || end.status == Some(JobStatus::Exited(NOT_NOW));
+    by_itself(end, lock) && (lock.stop == Stop::Signalled || !hands_over)
+}
+
+/// Whether the job survived KILL. Its lock is then kept until the lease expires.
+pub(super) const fn job_lives(end: End) -> bool {
+    matches!(end.reason, EndReason::Unkillable | EndReason::AnotherUser)
+}
+
+fn by_itself(end: End, lock: &LockState) -> bool {
+    end.reason == EndReason::Itself && !lock.is_lost()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EndReason::{
+        AnotherUser, ExecFailed, ForkFailed, GuardKilled, Itself, Lease, NeverStarted, NoGuard, Unkillable,
+    };
+    use super::JobStatus::{Exited, Killed};
+    use super::Standing::{Held, Lapsed, Lost};
+    use super::{
+        End, EndReason, Ending, JobStatus, LockState, Released, RunEnd, Standing, Stop, completes_tick,
+        ending, recorded_end,
+    };
+    use crate::run::state::tests::lease;
+    use libc::{EACCES, EAGAIN, ENOENT, SIGKILL, SIGTERM};
+
+    fn end(reason: EndReason, status: Option<JobStatus>) -> End {
+        End { reason, status, wrapper_signalled: false }
+    }
+
+    fn lock(standing: Standing) -> LockState {
+        LockState { standing, ..LockState::new(lease()) }
+    }
+
+    #[test]
+    fn the_jobs_end_decides_status_record_and_tick() {
+        let (code, status, lost) = (Ending::Code, RunEnd::Status, || RunEnd::Lost(true));
+        let signal = |name: &str| RunEnd::Signal(name.into());
+        for (reason, how, standing, exits, recorded, tick_is_done) in [
+            (Itself, Some(Exited(0)), Held, code(0), status(0), true),
+            (Itself, Some(Exited(3)), Held, code(3), status(3), true),
+            (Itself, Some(Exited(75)), Held, code(75), status(75), false),
+            (Itself, Some(Killed(SIGTERM)), Held, Ending::Signal(SIGTERM), signal("SIGTERM"), true),
+            (Itself, Some(Exited(0)), Lapsed, code(0), status(0), true),
+            (Itself, Some(Exited(0)), Lost, code(79), lost(), false),
+            (Itself, Some(Exited(3)), Lost, code(3), lost(), false),
+            (Lease, Some(Exited(0)), Held, code(79), lost(), false),
+            (Lease, Some(Killed(SIGKILL)), Lost, code(79), lost(), false),
+            (GuardKilled, Some(Killed(SIGKILL)), Held, Ending::Signal(SIGKILL), signal("SIGKILL"), false),
+            (ExecFailed(ENOENT), None, Held, code(127), status(127), false),
+            (ExecFailed(EACCES), None, Held, code(126), status(126), false),
+            (ForkFailed(EAGAIN), None, Held, code(71), status(71), false),
+            (NoGuard, None, Held, code(71), status(71), false),
+            (NeverStarted, None, Held, code(79), lost(), false),
+            (Unkillable, None, Held, code(79), lost(), false),
+            (AnotherUser, None, Held, code(79), lost(), false),
+        ] {
+            let (end, lock) = (end(reason, how), lock(standing));
+            let found = (
+                ending(end, &lock, Some(&Released::Yes)),
+                recorded_end(end, &lock),
+                completes_tick(end, &lock),
+            );
+            assert_eq!(found, (exits, recorded, tick_is_done), "{end:?} {standing:?}");
+        }
+    }
+
+    #[test]
+    fn the_release_decides_whether_a_success_had_its_lock() {
+        for (standing, released, status) in [
+            (Held, Some(Released::Lost), 79),
+            (Held, Some(Released::Interrupted), 0),
+            (Lapsed, Some(Released::Yes), 0),
+            (Lapsed, Some(Released::Interrupted), 79),
+            (Lapsed, None, 79),
+            (Lost, None, 79),
+        ] {
+            let found = ending(end(Itself, Some(Exited(0))), &lock(standing), released.as_ref());
+            assert_eq!(found, Ending::Code(status), "{standing:?} {released:?}");
+        }
+    }
+
+    #[test]
+    fn a_stop_completes_the_tick_and_a_signal_hands_it_over() {
+        for (stop, wrapper_signalled, status, is_done) in [
+            (Stop::NotRequested, true, 0, false),
+            (Stop::Requested, true, 0, false),
+            (Stop::Signalled, true, 0, true),
+            (Stop::Signalled, false, 75, true),
+        ] {
+            let end = End { wrapper_signalled, ..end(Itself, Some(Exited(status))) };
+            assert_eq!(completes_tick(end, &LockState { stop, ..lock(Held) }), is_done, "{end:?} {stop:?}");
+        }
+    }
+}
