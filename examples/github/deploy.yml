@@ -13,8 +13,10 @@ jobs:
       # The program is one static file; `make dist` packs it.
       - name: Get redlock-run
         run: |
-          curl -fsS https://files.example.com/redlock-run-0.1.0-x86_64-linux.tar.gz |
-            sudo tar -xz -C /usr/local/bin --strip-components=1 --wildcards '*/redlock-run'
+          curl -fsSL https://files.example.com/redlock-run-0.1.0-x86_64-linux.tar.gz |
+            sudo tar -xz -C /usr/local/bin --strip-components=1 --wildcards --no-wildcards-match-slash '*/redlock-run'
       # exec: a cancelled job sends its signal to the shell alone. So it reaches redlock-run, and the lock is freed.
-      # --newest: this deployment is skipped if that of a later push has started.
-      - run: exec redlock-run --wait 10m --newest "$GITHUB_RUN_NUMBER" --key deploy-production -- ./deploy.sh
+      # --newest: this deployment is skipped if that of a later commit has started.
+      - run: |
+          : "${REDLOCK_RUN_URL:?the secret REDIS_URL is missing}"
+          exec redlock-run --wait 10m --newest "$(git show -s --format=%ct)" --key deploy-production -- ./deploy.sh

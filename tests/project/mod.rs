@@ -7,4 +7,4 @@ mod generated_files;
 /// The order of the layers.
 mod layers;
 /// Version numbers and package contents.
-mod packages;
+pub(crate) mod packages;

@@ -16,7 +16,7 @@ fn in_shell(dir: &JobDir, line: &str) -> Outcome {
 }
 
 /// Builds a package whose program is a stub that prints "packed".
-fn pack(format: &str) -> JobDir {
+pub(crate) fn pack(format: &str) -> JobDir {
     let dir = JobDir::new();
     fs::create_dir(dir.path().join("x86_64")).expect("a directory");
     write_executable(&dir.path().join("x86_64/redlock-run"), "#!/bin/sh\necho packed\n", 0o755);

@@ -11,7 +11,7 @@ use crate::support::jobs::write_executable;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Server, tools, wait_until};
 
-fn example(name: &str) -> PathBuf {
+pub(super) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
 }
 
@@ -21,6 +21,18 @@ fn text_after(file: &str, marker: &str) -> String {
     let mut lines = text.lines().filter_map(|line| line.split_once(marker));
     let (_, rest) = lines.next().expect("a line with the marker");
     rest.trim().to_owned()
+}
+
+pub(super) const CI_FILES: [&str; 2] = ["github/deploy.yml", "gitlab/deploy.yml"];
+
+/// The last step of a CI example, to be run in `dir`. `number` is both the commit's time and the pipeline's number.
+pub(super) fn ci_step(file: &str, dir: &JobDir, number: u32) -> Run {
+    let text = fs::read_to_string(example(file)).expect("the example");
+    let (_, step) = text.rsplit_once("run:").or(text.rsplit_once("script:")).expect("a step");
+    let commands = step.lines().map(|line| line.trim_start_matches([' ', '-', '|']));
+    let git = format!("git() {{ echo {number}; }}");
+    dir.script("step", &[&*git].into_iter().chain(commands).collect::<Vec<_>>().join("\n"));
+    Run::of("bash", ["-e", "step"]).env("CI_PIPELINE_IID", number.to_string()).in_dir(dir.path())
 }
 
 #[test]
@@ -59,15 +71,12 @@ fn a_cronjob_in_two_clusters_runs_once() {
 /// GitHub runs a step with `bash -e FILE` and cancels it by signalling that process. GitLab signals the process group.
 #[test]
 fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
-    let steps = [("github/deploy.yml", "- run:", false), ("gitlab/deploy.yml", "    - ", true)];
-    for (file, marker, to_the_group) in steps {
+    for (file, to_the_group) in CI_FILES.into_iter().zip([false, true]) {
         let server = Server::start();
         let dir = JobDir::new();
         write_executable(&dir.path().join("deploy.sh"), "#!/bin/sh\nexec sleep 600\n", 0o755);
-        dir.script("step", &text_after(file, marker));
-        let run = Run::of("bash", ["-e", "step"]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
-        let mut step =
-            run.env("GITHUB_RUN_NUMBER", "7").env("CI_PIPELINE_IID", "7").in_own_process_group().spawn();
+        let run = ci_step(file, &dir, 7).env("REDLOCK_RUN_URL", server.url());
+        let mut step = run.in_own_process_group().spawn();
         let job = dir.one("sleep");
         assert!(server.redis.exists("deploy-production:newest"), "{file}");
         if to_the_group {

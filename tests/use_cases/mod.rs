@@ -2,6 +2,8 @@
 
 /// Public bug reports against other lock tools.
 mod cases;
+/// Examples that are copied into a setup with a flaw.
+mod copied;
 /// A real cron.
 mod cron;
 /// The smaller examples.
