@@ -2,11 +2,10 @@
 # (or CARGO_TARGET_DIR), except `generate` and `install`, whose purpose is to write elsewhere.
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 PREFIX ?= /usr/local
-# Where `generate` writes man/; .ci/run compares a second one with what is checked in.
-OUT ?= .
 N ?= 200
 
 SKIPPED = $(TARGET)/skipped
+DOC = cargo doc --locked --no-deps --document-private-items
 BINARY = $(TARGET)/redlock-run
 BIN_DIR = $(DESTDIR)$(PREFIX)/bin
 BASH_DIR = $(DESTDIR)$(PREFIX)/share/bash-completion/completions
@@ -61,7 +60,7 @@ bench: build ## compare with flock(1), a C floor and the redis-cli idiom; ROUNDS
 	REDIS_SERVER="$$server" REDLOCK_RUN_BIN="$(BINARY)" cargo bench --locked --bench bench
 
 .PHONY: layout
-layout: compiler ## find out anew which functions a short run uses, so that the linker puts them side by side
+layout: compiler ## for a release: find out anew which functions a short run uses, so that the linker puts them side by side
 	@scripts/layout
 
 .PHONY: trials
@@ -88,14 +87,17 @@ fuzz: compiler ## feed mutated inputs to our parsers; TIME=… seconds, SEED, PA
 check: compiler ## formatting, lints and documentation, warnings denied
 	cargo fmt --check
 	cargo clippy --locked --all-targets -- -D warnings
-	RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps
+	RUSTDOCFLAGS=-Dwarnings $(DOC)
 	@if command -v shellcheck >/dev/null; then set -x; shellcheck -x .ci/run $$(grep -l '^#!.*sh$$' scripts/* examples/*/*); fi
+
+.PHONY: doc
+doc: compiler ## open the map of the sources in a browser
+	$(DOC) --open
 
 .PHONY: generate
 generate: compiler ## write the manual page anew, from its texts and the definition of the command line
 	cargo build --locked
-	mkdir -p "$(OUT)/man"
-	"$(TARGET)/debug/redlock-run" man >"$(OUT)/man/redlock-run.1"
+	"$(TARGET)/debug/redlock-run" man >man/redlock-run.1
 
 # `make build && sudo make install`: root often has no cargo, so nothing is built here.
 .PHONY: install

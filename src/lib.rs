@@ -4,6 +4,8 @@
 //! runs, and releases the lock when it has ended. Two guarantees come first: the job never runs past the lease that Redis
 //! granted, and it behaves as it would without the wrapper.
 //!
+//! This library exists for the program and its tests. It is no interface: any item may change in any release.
+//!
 //! The modules form layers, and none uses a higher layer:
 //!
 //! | layer | modules | |
@@ -14,6 +16,9 @@
 //! | 3 | [`lock`], [`child`] | holding the lock; running the job (neither uses the other) |
 //! | 4 | [`cli`], [`config`], [`messages`] | argument parsing, settings, message texts |
 //! | 5 | [`run`], [`verbs`] | the commands |
+
+// Elsewhere the crate is empty, so that the build stops with the one sentence in `main.rs`.
+#![cfg(target_os = "linux")]
 
 pub mod calendar;
 pub mod clock;

@@ -1,6 +1,10 @@
 //! The entry point, which only calls the library. `child/inherited.rs` explains why it bypasses Rust's `main`.
 #![no_main]
 
+#[cfg(not(target_os = "linux"))]
+compile_error!("redlock-run can be built for Linux only: it needs that kernel to end a job whatever dies");
+
+#[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 extern "C" fn main(_argc: i32, _argv: *const *const std::ffi::c_char) -> i32 {
     redlock_run::main()
