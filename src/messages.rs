@@ -5,18 +5,18 @@ use crate::config::{CannotRun, DEFAULT_URL, SETTINGS_FILE};
 use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Holder, Key, Period, RunEnd, TickRecord, Token};
-use crate::node::{Busy, Fault, FaultKind, KeyState};
+use crate::lease::{Holder, Key, Occupant, Period, RunEnd, TickRecord, Token};
+use crate::node::{Busy, Fault, FaultKind};
 use crate::stderr::{self, reason};
 use std::time::{Duration, SystemTime};
 
 pub fn holder(busy: &Busy) -> String {
-    Holder::parse(&busy.value).map_or_else(|| "another tool".to_owned(), |holder| holder.describe())
+    busy.occupant.holder().map_or_else(|| "another tool".to_owned(), Holder::describe)
 }
 
 /// Describes a busy lock: its holder, how long it has been held, and the note.
 pub fn held_by(key: &Key, busy: &Busy) -> String {
-    let Some(run) = Holder::parse(&busy.value) else {
+    let Some(run) = busy.occupant.holder() else {
         return format!("lock {key} is held by another tool");
     };
     let since = run.held_for(SystemTime::now()).map(|since| format!(" for {}", show(since)));
@@ -30,11 +30,10 @@ pub fn held_by(key: &Key, busy: &Busy) -> String {
 }
 
 /// Why a key that another tool uses was left alone. `action` is what the user asked for.
-pub fn not_ours(key: &Key, found: &KeyState, action: &str) -> String {
-    if found.is_a_lock() {
-        format!("{}; only that tool can {action} it; nothing was changed", held_by(key, &found.busy))
-    } else {
-        format!("{key} holds a {}, not a lock; nothing was changed", found.kind)
+pub fn not_ours(key: &Key, found: &Busy, action: &str) -> String {
+    match &found.occupant {
+        Occupant::Data(kind) => format!("{key} holds a {kind}, not a lock; nothing was changed"),
+        _ => format!("{}; only that tool can {action} it; nothing was changed", held_by(key, found)),
     }
 }
 

@@ -54,6 +54,7 @@ struct Value {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockValue {
     token: Token,
+    holder: Holder,
     text: Vec<u8>,
 }
 
@@ -82,7 +83,7 @@ impl Holder {
             match &mut value.holder.note {
                 // Only a long note of wide or escaped characters comes here.
                 Some(note) if text.len() > LONGEST_VALUE => *note = cut(note, note.chars().count() * 3 / 4),
-                _ => return LockValue { token, text },
+                _ => return LockValue { token, holder: Self { lasts: None, ..value.holder }, text },
             }
         }
     }
@@ -137,6 +138,11 @@ impl Holder {
 impl LockValue {
     pub const fn token(&self) -> Token {
         self.token
+    }
+
+    /// The holder as the value has it: with the time of the attempt, and perhaps a shorter note.
+    pub const fn holder(&self) -> &Holder {
+        &self.holder
     }
 
     pub fn text(&self) -> &[u8] {

@@ -2,13 +2,13 @@
 
 use super::round::fault_of;
 use crate::clock::BootTime;
-use crate::lease::{Key, Record, SideKey, Votes};
+use crate::lease::{Key, Occupant, Record, SideKey, Votes};
 use crate::node::{Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, KeyState, MEMBERS, Nodes, Scan};
 use std::collections::BTreeSet;
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
 /// `side_keys`. A node that fails may hold the lock, so it counts as a vote for each value that another node returns.
-/// If no value has a majority, the type is `none`.
+/// If no value has a majority, the key counts as absent.
 pub fn inspect(
     nodes: &mut Nodes,
     key: &Key,
@@ -63,7 +63,10 @@ fn inspect_once(
         .filter_map(|one| one.tick.clone())
         .max_by_key(|tick_record| tick_record.tick.requested_at);
     let votes = |one: &&KeyState| found.iter().filter(|other| other.is_like(one)).count() + faults.len();
-    let shown = found.iter().filter(|one| one.kind != "none" && votes(one) >= majority).max_by_key(votes);
+    let shown = found
+        .iter()
+        .filter(|one| one.busy.occupant != Occupant::Nobody && votes(one) >= majority)
+        .max_by_key(votes);
     let shown = shown.cloned().unwrap_or_else(KeyState::nothing);
     Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown })
 }

@@ -4,7 +4,7 @@ use super::inspect::inspect;
 use super::options::{Held, LockOptions};
 use super::round::{too_few_answers, votes};
 use crate::clock::BootTime;
-use crate::lease::{Backoff, Lease};
+use crate::lease::{Backoff, Lease, Occupant};
 use crate::node::{
     Answer, Answers, Busy, Extend, Fault, FaultKind, Interrupted, Nodes, Ownership, Repair, Repaired, pause,
     pause_for,
@@ -334,7 +334,7 @@ impl RenewerThread {
         let key = &self.options.slots[self.held.slot];
         let found = inspect(nodes, key, &[], self.held.lease.valid_until, &mut self.stop);
         self.events.send(LeaseEvent::NewOwner(match found {
-            Ok(found) if found.kind == "none" => NewOwner::Nobody,
+            Ok(found) if found.busy.occupant == Occupant::Nobody => NewOwner::Nobody,
             Ok(found) => NewOwner::Holder(found.busy),
             Err(_) => NewOwner::Unknown,
         }));

@@ -5,7 +5,7 @@ use crate::config::{RunConfig, Verbosity};
 use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Holder, Newest, SideKey, TickRecord};
+use crate::lease::{Newest, SideKey, TickRecord};
 use crate::lock::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 use crate::messages::{
     fault, held, held_by, hint, holder, no_expiry, no_redis_named, status, tick_is_done, tick_of_another,
@@ -235,7 +235,7 @@ fn in_background() -> bool {
 /// Returns the holder's pid if the holder started this run, in which case waiting would deadlock. Normally the two
 /// share the lock, but not if a program between them (`sudo`, `env -i`) has cleared the environment.
 fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
-    let holder = Holder::parse(&busy.value)?;
+    let holder = busy.occupant.holder()?;
     (holder.host() == options.holder.host() && was_started_by(holder.pid, options.key().as_bytes()))
         .then_some(holder.pid)
 }

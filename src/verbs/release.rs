@@ -6,7 +6,7 @@ use crate::cli::ReleaseArgs;
 use crate::clock::BootTime;
 use crate::config;
 use crate::exit_status::{Ending, ExitStatus, usage};
-use crate::lease::{Key, Token, Votes};
+use crate::lease::{Key, Occupant, Token, Votes};
 use crate::lock::{Released, inspect, release as give_back};
 use crate::messages;
 use crate::node::{Fault, Interrupted, delete_lock, pause, pause_for};
@@ -88,15 +88,17 @@ fn unconfirmed(left: &[Key], token: Token, fault: Fault) -> Fault {
 fn force(client: &mut Client, key: &Key) -> Result<ExitStatus> {
     let found = inspect(&mut client.nodes, key, &[], BootTime::NEVER, &mut client.signals)?;
     client.warn_of_default_url();
-    match found.kind.as_str() {
-        "string" => say(&messages::held_by(key, &found.busy)),
-        "none" if key.as_bytes().contains(&b'*') => return Err(usage(ONE_AT_A_TIME).into()),
-        "none" => {
+    match found.busy.occupant {
+        Occupant::Run(_) | Occupant::Acquire(_) | Occupant::OtherTool => {
+            say(&messages::held_by(key, &found.busy))
+        }
+        Occupant::Nobody if key.as_bytes().contains(&b'*') => return Err(usage(ONE_AT_A_TIME).into()),
+        Occupant::Nobody => {
             say(&format!("lock {key} is free"));
             return Ok(ExitStatus::Negative);
         }
-        _ => {
-            say(&messages::not_ours(key, &found, "free"));
+        Occupant::Redisson | Occupant::Data(_) => {
+            say(&messages::not_ours(key, &found.busy, "free"));
             return Ok(ExitStatus::NotALock);
         }
     }

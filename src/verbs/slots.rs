@@ -3,7 +3,7 @@
 use super::client::Client;
 use crate::clock::BootTime;
 use crate::config::MOST_SLOTS;
-use crate::lease::{Holder, Key, SideKey};
+use crate::lease::{Key, Occupant, SideKey};
 use crate::lock::inspect;
 use crate::node::{Fault, FaultKind, Interrupt, Nodes};
 use std::time::Duration;
@@ -43,8 +43,10 @@ pub(super) fn count(
             Err(fault) if !fault.kind.is_temporary() || newest.is_some() => break,
             found => found?,
         };
-        let holder = Holder::parse(&found.busy.value).inspect(|_| last_held = number);
-        let job = holder.filter(|holder| holder.program != Holder::ACQUIRE);
+        if found.busy.occupant.holder().is_some() {
+            last_held = number;
+        }
+        let job = if let Occupant::Run(holder) = found.busy.occupant { Some(holder) } else { None };
         let runs = job.into_iter().chain(found.last.map(|last| last.holder));
         if let Some(run) = runs.min_by_key(|run| run.slots.is_none()) {
             (last_used, to_probe) = (number, to_probe.max(run.slots.unwrap_or(1)));

@@ -11,7 +11,7 @@ use crate::config;
 use crate::duration::show;
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Backoff, Holder, Key, SideKey, Token, Votes, holders_token};
+use crate::lease::{Backoff, Holder, Key, Occupant, SideKey, Token, Votes, holders_token};
 use crate::lock::inspect;
 use crate::messages;
 use crate::node::{Fault, FaultKind, KeyState, pause, request_stop};
@@ -68,27 +68,27 @@ fn inspect_lock(Client { nodes, signals, .. }: &mut Client, key: &Key) -> Result
 
 /// Returns the token and holder of the lock. If no job holds it, prints why and returns the exit status.
 fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
-    let (fact, status) = match (found.kind.as_str(), Holder::parse(&found.busy.value)) {
-        ("none", _) if key.as_bytes().contains(&b'*') => {
+    let (fact, status) = match &found.busy.occupant {
+        Occupant::Nobody if key.as_bytes().contains(&b'*') => {
             let hint = messages::hint(&format!("redlock-run status {key} lists the names"));
             (format!("stop takes the exact name of one lock, not a pattern\n{hint}"), ExitStatus::Usage)
         }
-        ("none", _) if found.last.is_none() => {
+        Occupant::Nobody if found.last.is_none() => {
             (format!("lock {key} is free, and no run of it is known"), ExitStatus::Negative)
         }
-        ("none", _) => (format!("lock {key} is free: no job holds it"), ExitStatus::Negative),
-        ("string", Some(holder)) if holder.program == Holder::ACQUIRE => {
+        Occupant::Nobody => (format!("lock {key} is free: no job holds it"), ExitStatus::Negative),
+        Occupant::Acquire(_) => {
             let release = messages::hint(&format!("to free the lock: redlock-run release --force {key}"));
             (
                 format!("{}: there is no job to end\n{release}", messages::held_by(key, &found.busy)),
                 ExitStatus::Negative,
             )
         }
-        ("string", Some(holder)) => match holders_token(&found.busy.value) {
-            Some(token) => return Ok((token, holder)),
+        Occupant::Run(holder) => match holders_token(&found.busy.value) {
+            Some(token) => return Ok((token, holder.clone())),
             None => (messages::held_by(key, &found.busy), ExitStatus::NotALock),
         },
-        _ => (messages::not_ours(key, found, "end"), ExitStatus::NotALock),
+        _ => (messages::not_ours(key, &found.busy, "end"), ExitStatus::NotALock),
     };
     say(&fact);
     Err(status)

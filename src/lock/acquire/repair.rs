@@ -1,7 +1,7 @@
 //! Brings all nodes up to date after a majority has granted the lock, before the job starts.
 
 use crate::clock::BootTime;
-use crate::lease::{Holder, Key, LockValue, Newest};
+use crate::lease::{Key, LockValue, Newest};
 use crate::lock::options::LockOptions;
 use crate::lock::round::votes;
 use crate::node::{Answers, Fault, Interrupt, Interrupted, Nodes, Repair, Repaired};
@@ -18,8 +18,7 @@ pub(super) fn repair(
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<bool, Fault>, Interrupted> {
-    let newest =
-        options.newest.zip(Holder::parse(value.text())).map(|(number, holder)| Newest { number, holder });
+    let newest = options.newest.map(|number| Newest { number, holder: value.holder().clone() });
     let held = |answers: &Answers<Repaired>| {
         votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply == Repaired::Held)))
             .outcome()

@@ -130,7 +130,7 @@ impl Attempt<'_> {
 mod tests {
     use super::{Attempt, Verdict, may_hold};
     use crate::clock::BootTime;
-    use crate::lease::{Holder, Key, LockValue, OuterRuns, Token};
+    use crate::lease::{Holder, Key, LockValue, Occupant, OuterRuns, Token};
     use crate::node::{Answer, Busy, Fault, Grant};
     use std::time::SystemTime;
 
@@ -140,7 +140,11 @@ mod tests {
         let attempt = || Holder::new("u", "h", 1, "p", None).new_attempt(SystemTime::UNIX_EPOCH);
         let [ours, earlier, a, b] = [attempt(), attempt(), attempt(), attempt()];
         let busy = |value: &LockValue| {
-            Grant::Busy(Busy { value: value.text().to_vec(), expires_in: None, wakes: true })
+            Grant::Busy(Busy {
+                value: value.text().to_vec(),
+                occupant: Occupant::Run(value.holder().clone()),
+                ..Busy::NOBODY
+            })
         };
         let outer = Token::random();
         let outer_runs = OuterRuns::default().and(outer, Some(7));

@@ -1,7 +1,7 @@
 //! Waits until the lock may be free: until a release wakes us or a timeout passes.
 
 use crate::clock::BootTime;
-use crate::lease::{Backoff, Holder, Key, SideKey, jitter};
+use crate::lease::{Backoff, Key, SideKey, jitter};
 use crate::node::{
     AwaitRelease, Busy, Denied, FaultKind, Interrupt, Interrupted, Never, Nodes, Woken, pass_on, pause,
     put_back,
@@ -72,7 +72,7 @@ impl Waiter {
         let now = BootTime::now();
         self.polls |= !busy.wakes || !nodes.may_use(SideKey::Wake);
         // Another tool's release leaves no wake-up.
-        let can_be_woken = !self.polls && Holder::parse(&busy.value).is_some();
+        let can_be_woken = !self.polls && busy.occupant.holder().is_some();
         let mut longest = if can_be_woken { jitter(self.cap(now)) } else { self.polling.pause() };
         if let Some(left) = busy.expires_in {
             longest = longest.min(left + Duration::from_millis(5));

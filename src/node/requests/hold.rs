@@ -1,12 +1,12 @@
 //! Taking a lock, keeping it, giving it back.
 
-use super::inspect::{Busy, is_a_lock};
+use super::inspect::Busy;
 use super::script::{ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, call, json, tokens};
-use super::{Request, TO_HOLD, left, text};
+use super::{Request, TO_HOLD, text};
 use crate::duration::millis;
 use crate::lease::{
-    Fingerprint, Key, LearnedSchedule, LockValue, Newest, OuterRuns, Period, Record, RunEnd, SideKey, Tick,
-    TickRecord, Token,
+    Fingerprint, Key, LearnedSchedule, LockValue, Newest, Occupant, OuterRuns, Period, Record, RunEnd,
+    SideKey, Tick, TickRecord, Token,
 };
 use crate::node::connection::Effect;
 use crate::node::fault::Fault;
@@ -61,11 +61,10 @@ impl Request for Acquire<'_> {
                 Token::parse(&text(token)?).map(Grant::Joined).ok_or_else(Fault::unexpected)
             }
             [Value::Int(0), Value::Int(pttl), Value::BulkString(value), kind, Value::Int(wakes)] => {
-                let (kind, expires_in) = (text(kind)?, left(*pttl));
-                if !is_a_lock(&kind, expires_in) {
-                    return Err(Fault::not_a_lock(self.key, &kind));
+                match Busy::read(kind, *pttl, value)? {
+                    Busy { occupant: Occupant::Data(kind), .. } => Err(Fault::not_a_lock(self.key, &kind)),
+                    busy => Ok(Grant::Busy(Busy { wakes: *wakes == 1, ..busy })),
                 }
-                Ok(Grant::Busy(Busy { value: value.clone(), expires_in, wakes: *wakes == 1 }))
             }
             [Value::Int(3), Value::Int(0)] => Err(Fault::foreign_side_key(self.key, SideKey::Fence)),
             [Value::Int(3), Value::Int(1)] => Err(Fault::foreign_side_key(self.key, SideKey::Tick)),

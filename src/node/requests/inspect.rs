@@ -2,15 +2,16 @@
 
 use super::script::{INSPECT, KeyNames, call};
 use super::{Question, Request, TO_INSPECT, YesNoRequest, left, text};
-use crate::lease::{Key, Record, SideKey, TickRecord};
+use crate::lease::{Key, Occupant, Record, SideKey, TickRecord};
 use crate::node::cluster::Cluster;
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// A lock that is held.
+/// What a node has at the key of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Busy {
+    pub occupant: Occupant,
     /// The first KiB of the lock's value.
     pub value: Vec<u8>,
     /// `None`: the key has no expiry.
@@ -19,9 +20,17 @@ pub struct Busy {
     pub wakes: bool,
 }
 
-/// Whether a key of this type and expiry is a lock. Redisson's is a hash with an expiry; a hash without one is other data.
-pub(super) fn is_a_lock(kind: &str, expires_in: Option<Duration>) -> bool {
-    kind == "string" || kind == "hash" && expires_in.is_some()
+impl Busy {
+    /// An absent key.
+    pub const NOBODY: Self =
+        Self { occupant: Occupant::Nobody, value: Vec::new(), expires_in: None, wakes: false };
+
+    /// Reads the three parts in which scripts describe the key.
+    pub(super) fn read(kind: &Value, pttl: i64, value: &[u8]) -> Result<Self, Fault> {
+        let expires_in = left(pttl);
+        let occupant = Occupant::new(&text(kind)?, value, expires_in);
+        Ok(Self { occupant, value: value.to_vec(), expires_in, wakes: false })
+    }
 }
 
 /// Reads the lock's type, value and TTL.
@@ -43,10 +52,8 @@ impl Request for Inspect<'_> {
         let [kind, Value::Int(pttl), Value::BulkString(value), last, runs, tick] = parts.as_slice() else {
             return Err(Fault::unexpected());
         };
-        let busy = Busy { value: value.clone(), expires_in: left(*pttl), wakes: false };
         Ok(KeyState {
-            kind: text(kind)?,
-            busy,
+            busy: Busy::read(kind, *pttl, value)?,
             last: serde_json::from_str(&text(last)?).ok(),
             // The last line may have been cut off.
             runs: text(runs)?.lines().filter_map(|line| serde_json::from_str(line).ok()).collect(),
@@ -62,9 +69,6 @@ impl Request for Inspect<'_> {
 /// What [`Inspect`] found.
 #[derive(Clone, Debug)]
 pub struct KeyState {
-    /// The type of the key, as Redis names it; `none`: there is nothing.
-    pub kind: String,
-    /// Its value and expiry.
     pub busy: Busy,
     /// The lock's last completed run.
     pub last: Option<Record>,
@@ -76,19 +80,13 @@ pub struct KeyState {
 
 impl KeyState {
     /// An absent key without records.
-    pub fn nothing() -> Self {
-        let busy = Busy { value: Vec::new(), expires_in: None, wakes: false };
-        Self { kind: "none".to_owned(), busy, last: None, runs: Vec::new(), tick: None }
-    }
-
-    /// Whether this is a lock, ours or another tool's.
-    pub fn is_a_lock(&self) -> bool {
-        is_a_lock(&self.kind, self.busy.expires_in)
+    pub const fn nothing() -> Self {
+        Self { busy: Busy::NOBODY, last: None, runs: Vec::new(), tick: None }
     }
 
     /// Whether `other`, from another node, shows the same lock.
     pub fn is_like(&self, other: &Self) -> bool {
-        self.kind == other.kind && self.busy.value == other.busy.value
+        self.busy.occupant == other.busy.occupant && self.busy.value == other.busy.value
     }
 }
 

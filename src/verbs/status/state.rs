@@ -3,7 +3,7 @@
 use crate::calendar::in_utc;
 use crate::duration::millis;
 use crate::escape::reorders;
-use crate::lease::{Holder, Key, Record, RunEnd, TickRecord, moment};
+use crate::lease::{Holder, Key, Occupant, Record, RunEnd, TickRecord, moment};
 use crate::node::KeyState;
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -93,7 +93,6 @@ impl Lock {
 
 impl State {
     pub(super) fn new(key: Key, found: KeyState) -> Self {
-        let is_a_lock = found.is_a_lock();
         let last_success = found.last.as_ref().and_then(Record::last_success).map(moment);
         let free = Self {
             shown_key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
@@ -109,18 +108,16 @@ impl State {
             runs: found.runs,
             tick: found.tick,
         };
-        if found.kind == "none" {
+        if found.busy.occupant == Occupant::Nobody {
             return free;
         }
         let expires_in = found.busy.expires_in.map(millis);
         let there =
             Self { state: Standing::Held, expires_in_ms: Some(serde_json::json!(expires_in)), ..free };
-        if !is_a_lock {
-            return Self { state: Standing::NotALock, r#type: Some(found.kind), ..there };
-        }
-        match Holder::parse(&found.busy.value) {
-            None => there,
-            Some(holder) => {
+        match found.busy.occupant {
+            Occupant::Data(kind) => Self { state: Standing::NotALock, r#type: Some(kind), ..there },
+            Occupant::Nobody | Occupant::OtherTool | Occupant::Redisson => there,
+            Occupant::Run(holder) | Occupant::Acquire(holder) => {
                 let held_for_ms = holder.held_for(SystemTime::now()).map(millis);
                 Self { holder: Some(holder.in_whole_seconds()), held_for_ms, ..there }
             }

@@ -1,0 +1,66 @@
+//! What stands at the key of a lock.
+
+use super::Holder;
+use std::time::Duration;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Occupant {
+    /// The key is absent.
+    Nobody,
+    /// A run of redlock-run, with a job.
+    Run(Holder),
+    /// `redlock-run acquire`: there is no job, and nobody renews the lock.
+    Acquire(Holder),
+    /// A string that we have not written. Other lock libraries store their tokens so.
+    OtherTool,
+    /// A hash with an expiry, which is how Redisson stores a lock.
+    Redisson,
+    /// Data of this Redis type, which no lock has.
+    Data(String),
+}
+
+impl Occupant {
+    /// From the key's type as Redis names it, the first KiB of its value, and its expiry.
+    pub fn new(kind: &str, value: &[u8], expires_in: Option<Duration>) -> Self {
+        match (kind, Holder::parse(value)) {
+            ("none", _) => Self::Nobody,
+            ("string", Some(holder)) if holder.program == Holder::ACQUIRE => Self::Acquire(holder),
+            ("string", Some(holder)) => Self::Run(holder),
+            ("string", None) => Self::OtherTool,
+            ("hash", _) if expires_in.is_some() => Self::Redisson,
+            _ => Self::Data(kind.to_owned()),
+        }
+    }
+
+    /// Who has the lock, if that is redlock-run.
+    pub const fn holder(&self) -> Option<&Holder> {
+        match self {
+            Self::Run(holder) | Self::Acquire(holder) => Some(holder),
+            Self::Nobody | Self::OtherTool | Self::Redisson | Self::Data(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Holder, Occupant};
+    use std::time::{Duration, SystemTime};
+
+    #[test]
+    fn type_value_and_expiry_tell_who_has_a_key() {
+        let attempt = |program| Holder::new("u", "h", 1, program, None).new_attempt(SystemTime::UNIX_EPOCH);
+        let (run, acquire, soon) =
+            (attempt("backup"), attempt(Holder::ACQUIRE), Some(Duration::from_secs(1)));
+        for (kind, value, expires_in, occupant) in [
+            ("none", &b""[..], None, Occupant::Nobody),
+            ("string", run.text(), soon, Occupant::Run(run.holder().clone())),
+            ("string", acquire.text(), soon, Occupant::Acquire(acquire.holder().clone())),
+            ("string", b"8f3a", None, Occupant::OtherTool),
+            ("hash", b"", soon, Occupant::Redisson),
+            ("hash", b"", None, Occupant::Data("hash".into())),
+            ("list", b"", soon, Occupant::Data("list".into())),
+        ] {
+            assert_eq!(Occupant::new(kind, value, expires_in), occupant);
+        }
+    }
+}
