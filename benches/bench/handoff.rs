@@ -90,8 +90,7 @@ fn take() -> (Nodes, Held) {
         timing: Timing::new(Duration::from_secs(600), None),
         holder: Holder::new("bench", "localhost", std::process::id(), "bench", None),
         outer_runs: OuterRuns::default(),
-        once_per: None,
-        newest: None,
+        condition: None,
         wait_limit: WaitLimit::Forever,
     };
     let acquisition = Acquisition::begin(&mut nodes, &options, &|_| ());

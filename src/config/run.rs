@@ -9,7 +9,7 @@ use crate::cli::{OutputArgs, RunArgs, incomplete};
 use crate::duration::show;
 use crate::escape::quote;
 use crate::exit_status::{ExitStatus, contradiction, usage};
-use crate::lease::{Fingerprint, Holder, OuterRuns, Period, SideKey, Timing, random_below, up_to};
+use crate::lease::{Condition, Fingerprint, Holder, OuterRuns, Period, SideKey, Timing, random_below, up_to};
 use crate::lock::LockOptions;
 use crate::node::Nodes;
 use std::ffi::{CString, OsStr, OsString};
@@ -95,8 +95,7 @@ impl RunConfig {
                 timing,
                 holder,
                 outer_runs: OuterRuns::parse(&outer_runs.to_string_lossy()),
-                once_per,
-                newest,
+                condition: once_per.map(Condition::OncePer).or(newest.map(Condition::Newest)),
                 wait_limit,
             },
             by_hand,

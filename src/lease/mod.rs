@@ -3,6 +3,7 @@
 //! This module uses no Redis, process or clock. Every rule that needs none of them is implemented and tested here.
 
 mod backoff;
+mod condition;
 mod fingerprint;
 mod holder;
 mod key;
@@ -15,6 +16,7 @@ mod token;
 mod validity;
 
 pub use backoff::{Backoff, jitter, random_below, up_to};
+pub use condition::Condition;
 pub use fingerprint::Fingerprint;
 pub use holder::{Holder, LONGEST_NOTE, LONGEST_VALUE, LockValue, holders_token};
 pub use key::{Key, KeyError, SideKey};

@@ -1,7 +1,8 @@
 //! Options and results of an acquisition.
 
 use crate::lease::{
-    Holder, Key, LearnedSchedule, Lease, LockValue, Newest, OuterRuns, Period, Tick, TickRecord, Timing,
+    Condition, Holder, Key, LearnedSchedule, Lease, LockValue, Newest, OuterRuns, Period, Tick, TickRecord,
+    Timing,
 };
 use crate::node::{Busy, Fault, Interrupted};
 use std::time::Duration;
@@ -16,10 +17,7 @@ pub struct LockOptions {
     pub holder: Holder,
     /// If one of these runs holds the lock, we share it.
     pub outer_runs: OuterRuns,
-    /// With `--once-per`: the shortest time between two ticks.
-    pub once_per: Option<Period>,
-    /// With `--newest`: the run's number. The run is skipped if one with a larger number has started.
-    pub newest: Option<u64>,
+    pub condition: Option<Condition>,
     pub wait_limit: WaitLimit,
 }
 
@@ -27,6 +25,15 @@ impl LockOptions {
     /// The key without a slot suffix, as messages show it.
     pub fn key(&self) -> &Key {
         &self.slots[0]
+    }
+
+    /// The shortest time between two ticks, if the run is for a tick.
+    pub fn period(&self) -> Option<Period> {
+        self.condition?.period()
+    }
+
+    pub fn newest(&self) -> Option<u64> {
+        self.condition?.newest()
     }
 }
 

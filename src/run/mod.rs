@@ -16,7 +16,7 @@ use crate::cli::RunArgs;
 use crate::clock::BootTime;
 use crate::config::{RunConfig, Verbosity};
 use crate::exit_status::{Ending, ExitStatus, UserError};
-use crate::lease::{Holder, Record, Token};
+use crate::lease::{Record, Token};
 use crate::lock::{Acquisition, Held, LockOptions, Released, Renewer, RenewerFds, release};
 use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, pause};
 use crate::stderr::say;
@@ -190,9 +190,9 @@ fn records(config: &RunConfig, held: &Held, lock: &LockState, end: End) -> Optio
         return None;
     }
     let how = outcome::recorded_end(end, lock);
-    let holder = Holder::parse(held.value.text())?;
+    let holder = held.value.holder().clone();
     let counts = outcome::completes_tick(end, lock);
-    let tick_record = config.options.once_per.filter(|_| counts).map(|period| FinishedTick {
+    let tick_record = config.options.period().filter(|_| counts).map(|period| FinishedTick {
         command: config.fingerprint,
         ticks: held.ticks.clone(),
         period,

@@ -61,7 +61,7 @@ impl<'a> Waiting<'a> {
             (Form::Line, FIRST)
         } else if terminal || config.verbosity == Verbosity::Verbose {
             (Form::Log, FIRST)
-        } else if std::env::var_os("CI").is_some() && config.options.once_per.is_none() {
+        } else if std::env::var_os("CI").is_some() && config.options.period().is_none() {
             (Form::Log, AGAIN[0])
         } else {
             (Form::Outages, AGAIN[1])
@@ -188,7 +188,7 @@ impl<'a> Waiting<'a> {
         }
         // With --once-per, a busy lock is no error: another host is running the job. A key without
         // expiry, however, would block every tick.
-        let is_expected = config.options.once_per.is_some() && busy.expires_in.is_some();
+        let is_expected = config.options.period().is_some() && busy.expires_in.is_some();
         let silent = config.conflict == 0 || is_expected && !std::io::stderr().is_terminal();
         if config.verbosity == Verbosity::Verbose || config.verbosity == Verbosity::Normal && !silent {
             if config.options.wait_limit == WaitLimit::Once {
@@ -242,7 +242,7 @@ fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
 
 /// Reports that another run has already completed this tick, and returns the exit status.
 fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) -> Ending {
-    let Some(period) = config.options.once_per else { return ExitStatus::Bug.into() };
+    let Some(period) = config.options.period() else { return ExitStatus::Bug.into() };
     let (ours, theirs) = (&config.options.holder, &tick_record.holder);
     let differs = tick_record.command.differs_from(config.fingerprint);
     // If another host ran the same program with other arguments, assume the same crontab line: it may contain

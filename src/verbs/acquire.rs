@@ -32,8 +32,7 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
         timing: Timing::new(ttl, None),
         holder: config::holder(Holder::ACQUIRE, note.as_deref()),
         outer_runs: OuterRuns::default(),
-        once_per: None,
-        newest: None,
+        condition: None,
         wait_limit,
     };
     Client::run(&args.server, |mut client| take(&mut client, &names, &options))

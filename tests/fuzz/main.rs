@@ -21,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 use redis::{Parser, Value};
 use redlock_run::clock::BootTime;
 use redlock_run::config::Settings;
-use redlock_run::lease::{Holder, Key, OuterRuns, Period, SideKey, Token};
+use redlock_run::lease::{Condition, Holder, Key, OuterRuns, Period, SideKey, Token};
 use redlock_run::node::{
     Acquire, Address, AwaitRelease, Extend, INFO, Inspect, MEMBERS, Release, Request, Scan,
     side_key_in_cluster,
@@ -89,10 +89,18 @@ fn reply(bytes: &[u8]) {
     let Ok(reply) = Parser::new().parse_value(bytes) else { return };
     let (key, outer_runs) = (Key::scratch(b"job".to_vec()), OuterRuns::default());
     let (token, ttl) = (Token::random(), Duration::from_secs(30));
-    let once_per = Some((Period::new(ttl), ttl));
+    let condition = Some(Condition::OncePer(Period::new(ttl)));
     let slots = [key.clone()];
     read(
-        &Acquire { key: &key, token, value: None, ttl, outer_runs: &outer_runs, once_per, newest: None },
+        &Acquire {
+            key: &key,
+            token,
+            value: None,
+            ttl,
+            outer_runs: &outer_runs,
+            condition,
+            age: Duration::ZERO,
+        },
         &reply,
     );
     read(&Extend { key: &key, token, ttl, outer_runs: &outer_runs }, &reply);

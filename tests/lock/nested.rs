@@ -241,8 +241,8 @@ fn twenty_thousand_random_steps_match_a_model_of_the_lock() {
                     value: Some(value),
                     ttl,
                     outer_runs: &outer_runs,
-                    once_per: None,
-                    newest: None,
+                    condition: None,
+                    age: Duration::ZERO,
                 };
                 let granted = send(&mut nodes, request);
                 let context = format!("seed {seed}, step {step}: {granted:?} of {lock:?}");

@@ -6,7 +6,9 @@ use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use redlock_run::clock::BootTime;
-use redlock_run::lease::{Fingerprint, Holder, Key, LearnedSchedule, OuterRuns, Period, Tick, TickRecord};
+use redlock_run::lease::{
+    Condition, Fingerprint, Holder, Key, LearnedSchedule, OuterRuns, Period, Tick, TickRecord,
+};
 use redlock_run::node::{Access, Acquire, Address, Grant, Never, Nodes, Release, Timeouts};
 
 use crate::support::jobs::{KEY, sh};
@@ -255,15 +257,15 @@ fn the_script_decides_as_the_model_does() {
         .expect("a reply");
         let value = holder.new_attempt(SystemTime::now());
         let (token, ttl) = (value.token(), Duration::from_secs(600));
-        let once_per = Some((period, Duration::ZERO));
+        let condition = Some(Condition::OncePer(period));
         let acquire = Acquire {
             key: &key,
             token,
             value: Some(value),
             ttl,
             outer_runs: &outer_runs,
-            once_per,
-            newest: None,
+            condition,
+            age: Duration::ZERO,
         };
         let mut ask = |request| nodes.ask_one(0, request, BootTime::NEVER, &mut Never).expect("no interrupt");
         let tick = match ask(acquire).expect("a reply") {

@@ -7,7 +7,7 @@ mod wait;
 use super::options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 use super::round::votes;
 use crate::clock::{BootTime, since_start};
-use crate::lease::{Backoff, Key, LockValue, SideKey, Token, up_to};
+use crate::lease::{Backoff, Key, LockValue, Token, up_to};
 use crate::node::{
     Acquire, Answers, Busy, Denied, Fault, FaultKind, Grant, Interrupt, Interrupted, Never, Nodes, Release,
     Round, pause,
@@ -201,7 +201,7 @@ impl<'a> Acquisition<'a> {
     ) -> Result<Option<Held>, NotAcquired> {
         self.nodes.note_win();
         let lease = self.options.timing.lease(won.since);
-        let must_repair = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest.is_some();
+        let must_repair = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest().is_some();
         if must_repair && !won.joined {
             let limit = lease.term_at.min(self.answer_due());
             let (key, value) = (self.key(), &self.value);
@@ -296,9 +296,7 @@ impl<'a> Acquisition<'a> {
         if fault.kind == FaultKind::Denied(Denied::Key) {
             self.undo(self.started, interrupt)?;
             let left_out = self.nodes.leave_out_refused(self.key(), interrupt)?;
-            let refused = |side_key| !self.nodes.may_use(side_key);
-            let needed = self.options.once_per.is_some() && refused(SideKey::Tick)
-                || self.options.newest.is_some() && refused(SideKey::Newest);
+            let needed = self.options.condition.is_some_and(|it| !self.nodes.may_use(it.side_key()));
             return left_out.and(if needed { Err(fault) } else { Ok(()) }).map_err(NotAcquired::Fault);
         }
         let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.retry_deadline();
@@ -338,7 +336,7 @@ impl<'a> Acquisition<'a> {
     }
 
     fn retry_deadline(&self) -> BootTime {
-        let first_answer = match (self.options.once_per, self.options.wait_limit) {
+        let first_answer = match (self.options.period(), self.options.wait_limit) {
             // Wait longer so as not to miss the tick, but not beyond the next one.
             (Some(period), _) => period.length().min(TICK_ANSWER),
             (None, WaitLimit::Forever) => FIRST_ANSWER,
@@ -369,7 +367,7 @@ fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, may_tak
         value: may_take.then(|| value.clone()),
         ttl: options.timing.ttl(),
         outer_runs: &options.outer_runs,
-        once_per: options.once_per.map(|period| (period, since_start())),
-        newest: options.newest,
+        condition: options.condition,
+        age: since_start(),
     }
 }

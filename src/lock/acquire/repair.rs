@@ -18,7 +18,7 @@ pub(super) fn repair(
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Result<bool, Fault>, Interrupted> {
-    let newest = options.newest.map(|number| Newest { number, holder: value.holder().clone() });
+    let newest = options.newest().map(|number| Newest { number, holder: value.holder().clone() });
     let held = |answers: &Answers<Repaired>| {
         votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply == Repaired::Held)))
             .outcome()

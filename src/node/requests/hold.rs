@@ -5,8 +5,8 @@ use super::script::{ACQUIRE, EXTEND, KeyNames, RELEASE, REPAIR, call, json, toke
 use super::{Request, TO_HOLD, text};
 use crate::duration::millis;
 use crate::lease::{
-    Fingerprint, Key, LearnedSchedule, LockValue, Newest, Occupant, OuterRuns, Period, Record, RunEnd,
-    SideKey, Tick, TickRecord, Token,
+    Condition, Fingerprint, Key, LearnedSchedule, LockValue, Newest, Occupant, OuterRuns, Period, Record,
+    RunEnd, SideKey, Tick, TickRecord, Token,
 };
 use crate::node::connection::Effect;
 use crate::node::fault::Fault;
@@ -22,10 +22,9 @@ pub struct Acquire<'a> {
     pub value: Option<LockValue>,
     pub ttl: Duration,
     pub outer_runs: &'a OuterRuns,
-    /// With `--once-per`: the period, and the time since this process started.
-    pub once_per: Option<(Period, Duration)>,
-    /// With `--newest`: the run's number.
-    pub newest: Option<u64>,
+    pub condition: Option<Condition>,
+    /// The time since the run was requested, which decides its tick.
+    pub age: Duration,
 }
 
 impl Request for Acquire<'_> {
@@ -33,14 +32,16 @@ impl Request for Acquire<'_> {
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let mut wanted = vec![SideKey::Wake, SideKey::Fence];
-        wanted.extend(self.once_per.map(|_| SideKey::Tick));
-        wanted.extend(self.newest.map(|_| SideKey::Newest));
+        wanted.extend(self.condition.map(Condition::side_key));
         let mut cmd = call(ACQUIRE, self.key, &tokens(self.token, self.outer_runs), &wanted, names);
         cmd.arg(millis(self.ttl)).arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
-        if let Some((period, age)) = self.once_per {
-            cmd.arg(millis(age)).arg(millis(period.length())).arg(millis(period.apart()));
+        match self.condition {
+            Some(Condition::OncePer(period)) => {
+                cmd.arg(millis(self.age)).arg(millis(period.length())).arg(millis(period.apart())).take()
+            }
+            Some(Condition::Newest(number)) => cmd.arg(number).take(),
+            None => cmd,
         }
-        cmd.arg(self.newest).take()
     }
 
     fn read(&self, reply: Value) -> Result<Grant, Fault> {
@@ -48,14 +49,17 @@ impl Request for Acquire<'_> {
         match parts.as_slice() {
             [Value::Int(1), fencing, requested_at, tick_record] => {
                 let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
-                let tick = |(period, _): (Period, _)| {
+                let tick = |period| {
                     Some(LearnedSchedule::after(
                         before.as_ref(),
                         period,
                         text(requested_at).ok()?.parse().ok()?,
                     ))
                 };
-                Ok(Grant::Taken { fencing: text(fencing)?.parse().ok(), tick: self.once_per.and_then(tick) })
+                Ok(Grant::Taken {
+                    fencing: text(fencing)?.parse().ok(),
+                    tick: self.condition.and_then(Condition::period).and_then(tick),
+                })
             }
             [Value::Int(2), token] => {
                 Token::parse(&text(token)?).map(Grant::Joined).ok_or_else(Fault::unexpected)

@@ -125,15 +125,8 @@ mod tests {
         let (ttl, outer_runs) = (Duration::from_secs(1), &OuterRuns::default());
         let repair = Repair { key: &key, value: &value, ttl, fencing: Some(1), newest: None };
         assert!(repair.pack(0, &KeyNames::default()).args_iter().count() <= 10);
-        let acquire = Acquire {
-            key: &key,
-            token: value.token(),
-            value: Some(value),
-            ttl,
-            outer_runs,
-            once_per: None,
-            newest: None,
-        };
+        let acquire =
+            Acquire { key: &key, token: value.token(), value: Some(value), ttl, outer_runs, condition: None };
         assert_eq!(acquire.pack(0, &KeyNames::default()).args_iter().count(), 10);
     }
 }

@@ -9,7 +9,7 @@ use crate::clock::BootTime;
 use crate::config::{self, loose_password_file};
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Fingerprint, Holder, Key, OuterRuns, Period, Record, RunEnd, Token, Votes};
+use crate::lease::{Condition, Fingerprint, Holder, Key, OuterRuns, Period, Record, RunEnd, Token, Votes};
 use crate::messages;
 use crate::node::{
     Acquire, AwaitRelease, Denied, Endpoint, Extend, Facts, Fault, FaultKind, FinishedTick, Grant, INFO,
@@ -190,15 +190,15 @@ fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(
     let holder = Holder::new("check", "redlock-run", std::process::id(), "check", None);
     let value = holder.new_attempt(SystemTime::now());
     let (token, period) = (value.token(), Period::new(TTL));
-    let once_per = Some((period, Duration::ZERO));
+    let condition = Some(Condition::OncePer(period));
     let taken = Acquire {
         key: &scratch,
         token,
         value: Some(value),
         ttl: TTL,
         outer_runs: &outer_runs,
-        once_per,
-        newest: None,
+        condition,
+        age: Duration::ZERO,
     };
     let mut waited = Ok(());
     let outcome = ask(nodes, index, taken).and_then(|grant| {
