@@ -35,6 +35,28 @@ pub fn quote(bytes: &[u8]) -> String {
     format!("'{}'", escape(bytes))
 }
 
+/// `bytes` as one word of a shell command. Every command that we print is made of these, so that it is safe to paste.
+/// Unlike [`escape`], it never cuts: a part of a name would name something else.
+///
+/// What cannot be printed is written as in `$'a\nb'`. A shell that lacks this form reads another word, but no command.
+pub fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:/@+,".contains(byte);
+    if !bytes.is_empty() && bytes.iter().all(is_plain) {
+        return String::from_utf8_lossy(bytes).into_owned();
+    }
+    match std::str::from_utf8(bytes) {
+        Ok(text) if !text.contains(|c: char| c.is_control() || reorders(c)) => {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
+        _ => {
+            let written = |byte: &u8| {
+                if is_plain(byte) { char::from(*byte).to_string() } else { format!("\\{byte:03o}") }
+            };
+            format!("$'{}'", bytes.iter().map(written).collect::<String>())
+        }
+    }
+}
+
 fn push(shown: &mut String, c: char) {
     match c {
         '\n' => shown.push_str("\\n"),
@@ -53,7 +75,20 @@ pub fn reorders(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::escape;
+    use super::{escape, shell_word};
+
+    #[test]
+    fn a_shell_word_is_quoted_only_as_far_as_needed() {
+        for (bytes, word) in [
+            (&b"job:slot:2"[..], "job:slot:2"),
+            (b"", "''"),
+            (b"a b*", "'a b*'"),
+            (b"x';y", r"'x'\'';y'"),
+            (b"a\n'\xff", r"$'a\012\047\377'"),
+        ] {
+            assert_eq!(shell_word(bytes), word);
+        }
+    }
 
     #[test]
     fn controls_of_every_kind_are_shown_as_escapes() {
