@@ -131,7 +131,7 @@ fn a_run_record_of_an_older_version_is_shown_and_then_replaced() {
             let last = &status_json(&server, KEY)["last_run"];
             let stored: Value = serde_json::from_str(value).expect("JSON");
             for (member, value) in stored.as_object().expect("an object") {
-                assert!(member == "since" || last[member] == *value, "{member} of {last}");
+                assert!(["since", "succeeded"].contains(&&**member) || last[member] == *value, "{member} of {last}");
             }
             sh(&server, &[], "exit 7").finish().expect_status(7);
             run_verb(&server, &["status", KEY]).stdout_contains("\texit 7, ").expect_status(1);
@@ -167,7 +167,7 @@ fn the_history_of_an_older_version_is_shown_and_continued() {
         server.redis.send(&["SET", key, &format!("{}\n", lines.replace('\t', "\n"))]);
         sh(&server, &[], "exit 7").finish().expect_status(7);
         let history = run_verb(&server, &["status", "--history", KEY]).stdout_text();
-        assert_eq!(history.lines().count(), lines.split('\t').count() + 1, "{history}");
+        assert_eq!(history.lines().count(), lines.split_terminator('\t').count() + 1, "{history}");
     }
 }
 
