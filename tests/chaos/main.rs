@@ -40,7 +40,7 @@
 //! # Or: a majority that is one too small. Overlaps, in any round.
 //! sed -i 's|nodes / 2 + 1$|nodes / 2 + (nodes == 1) as usize|' src/lease/quorum.rs
 //! # Or: fencing tokens that are not copied to the other nodes. Tokens out of order, in any round.
-//! sed -i '/^if at.f and (counted() or math.huge)/d' src/node/scripts/repair.lua
+//! sed -i '/^if at.f and (last_fencing() or math.huge)/d' src/node/scripts/repair.lua
 //! # Or: one token for all attempts of a run. Overlaps, with FAULT=overtaking and N=2000.
 //! sed -i 's/Uuid::new_v4()/Uuid::from_u128(std::process::id().into())/' src/lease/token.rs
 //! CARGO_TARGET_DIR=/tmp/planted-target cargo build

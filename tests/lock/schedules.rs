@@ -165,7 +165,7 @@ fn record((tick, schedule): (Tick, LearnedSchedule)) -> TickRecord {
     TickRecord { tick, command: Fingerprint::default(), holder: HOLDER.clone(), schedule }
 }
 
-/// A model of the rule in `acquire.lua`.
+/// A model of the rule in `conditions.lua`.
 fn current_rule(period: Period, last: Option<&TickRecord>, requested_at: u64) -> Option<TickRecord> {
     let next = |last: Tick| last.phase.expect("a phase").min(last.requested_at + millis(period.length()));
     last.is_none_or(|last| requested_at >= next(last.tick))

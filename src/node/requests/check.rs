@@ -44,6 +44,6 @@ pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> YesNoRequest<'a> {
 pub fn erase(key: &Key) -> YesNoRequest<'_> {
     // Use a script, like the writes that created the lock: with min-replicas-to-write, Redis 6.2.6 may refuse a plain
     // DEL.
-    let script = "return redis.call('DEL', unpack(KEYS))";
-    YesNoRequest::new(key, move |names| eval(script.as_bytes(), key, &SideKey::ALL, names))
+    let script = "return redis.call('DEL', (table.unpack or unpack)(KEYS))";
+    YesNoRequest::new(key, move |names| eval(&[script.as_bytes()], key, &SideKey::ALL, names))
 }

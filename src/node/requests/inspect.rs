@@ -44,7 +44,7 @@ impl Request for Inspect<'_> {
     type Reply = KeyState;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        call(INSPECT, self.key, "", self.side_keys, names)
+        call(&[INSPECT], self.key, "", self.side_keys, names)
     }
 
     fn read(&self, reply: Value) -> Result<KeyState, Fault> {

@@ -2,25 +2,29 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `hold` | taking a lock, keeping it, giving it back |
+//! | `acquire`, `hold`, `release` | taking a lock, keeping it, giving it back |
 //! | `intervene` | ending another's run, or taking its lock |
 //! | `wait` | waiting for a release |
 //! | `inspect` | who has a lock, and which locks there are |
 //! | `check` | what only `redlock-run check` asks |
 //! | `script` | how the Lua scripts are put together and sent |
 
+mod acquire;
 mod check;
 mod hold;
 mod inspect;
 mod intervene;
+mod release;
 mod script;
 mod wait;
 
+pub use acquire::{Acquire, Grant};
 pub use check::{Facts, INFO, NEEDED, erase, run_alone};
-pub use hold::{Acquire, Extend, FinishedTick, Grant, Ownership, Release, Repair, Repaired, RunRecords};
+pub use hold::{Extend, Ownership, Repair, Repaired};
 pub(in crate::node) use inspect::may_use;
 pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Scan};
 pub use intervene::{delete_lock, request_stop};
+pub use release::{FinishedTick, Release, RunRecords};
 pub use script::KeyNames;
 pub use wait::{AwaitRelease, Woken, pass_on, put_back};
 
@@ -57,7 +61,7 @@ pub trait Request {
     }
 }
 
-/// A request whose result is true if Redis replies 1.
+/// A request whose result is true if the script replies `yes`.
 pub struct YesNoRequest<'a> {
     key: &'a Key,
     pack: Box<dyn Fn(&KeyNames) -> Cmd + 'a>,
@@ -77,7 +81,7 @@ impl Request for YesNoRequest<'_> {
     }
 
     fn read(&self, reply: Value) -> Result<bool, Fault> {
-        Ok(reply == Value::Int(1))
+        Ok(text(&reply).is_ok_and(|word| word == "yes"))
     }
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
@@ -126,6 +130,18 @@ fn left(pttl: i64) -> Option<Duration> {
 /// Reads a reply that must have the shape of `T`.
 pub(in crate::node) fn parse<T: FromRedisValue>(reply: Value) -> Result<T, Fault> {
     redis::from_redis_value(reply).map_err(|_| Fault::unexpected())
+}
+
+/// Splits the reply of a script into its first word and the rest.
+fn worded(reply: &Value) -> Result<(&[u8], &[Value]), Fault> {
+    match reply {
+        Value::BulkString(word) => Ok((word, &[])),
+        Value::Array(parts) => match parts.as_slice() {
+            [Value::BulkString(word), rest @ ..] => Ok((word, rest)),
+            _ => Err(Fault::unexpected()),
+        },
+        _ => Err(Fault::unexpected()),
+    }
 }
 
 fn text(value: &Value) -> Result<String, Fault> {

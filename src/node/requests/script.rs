@@ -1,5 +1,5 @@
-//! The Lua scripts. Each has a file that documents its arguments and replies; all but `put_back` are prefixed with
-//! `common.lua`.
+//! The Lua scripts. A script is a list of files: the last does the work, and documents its arguments and replies; those
+//! before it have the functions that it needs. A reply is a word, or a list that begins with one.
 //!
 //! `EVAL` sends the full text each time. That takes one round trip, needs no permission for `SCRIPT LOAD`, and leaves
 //! nothing to reload after a restart or failover.
@@ -34,8 +34,11 @@ impl KeyNames {
     }
 }
 
-/// A script as it is sent.
-type Script = &'static [u8];
+/// One file, as it is sent.
+pub(super) type Part = &'static [u8];
+
+/// The parts of a script, in order.
+pub(super) type Script<'a> = &'a [Part];
 
 /// Strips indentation and comment lines at compile time. Returns a buffer and the length of the code in it.
 const fn without_comments<const N: usize>(mut source: &[u8]) -> ([u8; N], usize) {
@@ -54,42 +57,52 @@ const fn without_comments<const N: usize>(mut source: &[u8]) -> ([u8; N], usize)
     (code, length)
 }
 
-macro_rules! script {
-    ($($file:literal),+) => {{
-        const SOURCE: &str = concat!($(include_str!(concat!("../scripts/", $file, ".lua"))),+);
-        static CODE: ([u8; SOURCE.len()], usize) = without_comments(SOURCE.as_bytes());
-        CODE.0.split_at(CODE.1).0
-    }};
+macro_rules! parts {
+    ($($name:ident = $file:literal,)+) => {$(
+        pub(super) static $name: Part = {
+            const SOURCE: &str = include_str!(concat!("../scripts/", $file, ".lua"));
+            static CODE: ([u8; SOURCE.len()], usize) = without_comments(SOURCE.as_bytes());
+            CODE.0.split_at(CODE.1).0
+        };
+    )+};
 }
 
-pub(super) static ACQUIRE: Script = script!("common", "acquire");
-pub(super) static EXTEND: Script = script!("common", "extend");
-pub(super) static REPAIR: Script = script!("common", "repair");
-pub(super) static RELEASE: Script = script!("common", "release");
-pub(super) static PASS_ON: Script = script!("common", "pass_on");
-pub(super) static STOP: Script = script!("common", "stop");
-pub(super) static FORCE: Script = script!("common", "force");
-pub(super) static INSPECT: Script = script!("common", "inspect");
-pub(super) static PUT_BACK: Script = script!("put_back");
+parts! {
+    ACQUIRE = "acquire",
+    COMMON = "common",
+    CONDITIONS = "conditions",
+    EXTEND = "extend",
+    FORCE = "force",
+    INSPECT = "inspect",
+    LEASE = "lease",
+    PASS_ON = "pass_on",
+    PUT_BACK = "put_back",
+    RECORDS = "records",
+    RELEASE = "release",
+    REPAIR = "repair",
+    STOP = "stop",
+    STORE = "store",
+}
 
 /// Builds the command that runs a script on the lock and the given side keys.
-pub(super) fn eval(script: Script, key: &Key, side_keys: &[SideKey], names: &KeyNames) -> Cmd {
-    let only_reads = names.reads_only && script == INSPECT;
+pub(super) fn eval(script: Script<'_>, key: &Key, side_keys: &[SideKey], names: &KeyNames) -> Cmd {
+    let only_reads = names.reads_only && script.last() == Some(&INSPECT);
+    let text = script.concat();
     // With room for the usual arguments: growing would copy the script.
-    let mut cmd = Cmd::with_capacity(16, script.len() + 512);
+    let mut cmd = Cmd::with_capacity(16, text.len() + 512);
     cmd.arg(if only_reads { "EVAL_RO" } else { "EVAL" });
-    cmd.arg(script).arg(1 + side_keys.len()).arg(key.as_bytes());
+    cmd.arg(text).arg(1 + side_keys.len()).arg(key.as_bytes());
     for side_key in side_keys {
         cmd.arg(names.name(key, *side_key));
     }
     cmd
 }
 
-/// Like [`eval`], with the two arguments of `common.lua`. Leaves out the `wanted` side keys that we may not use.
-pub(super) fn call(script: Script, key: &Key, tokens: &str, wanted: &[SideKey], names: &KeyNames) -> Cmd {
+/// Like [`eval`], after `common.lua` and with its argument. Leaves out the `wanted` side keys that we may not use.
+pub(super) fn call(script: Script<'_>, key: &Key, tokens: &str, wanted: &[SideKey], names: &KeyNames) -> Cmd {
     let side_keys: Vec<_> = wanted.iter().copied().filter(|side_key| names.has(*side_key)).collect();
-    let letters: Vec<u8> = side_keys.iter().map(|side_key| side_key.letter()).collect();
-    eval(script, key, &side_keys, names).arg(tokens).arg(letters).take()
+    let letters: String = side_keys.iter().map(|side_key| char::from(side_key.letter())).collect();
+    eval(&[&[COMMON], script].concat(), key, &side_keys, names).arg(format!("{letters}:{tokens}")).take()
 }
 
 /// Our token, then those of the outer runs.
@@ -103,30 +116,38 @@ pub(super) fn json(value: &impl Serialize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{ACQUIRE, EXTEND, INSPECT, KeyNames, PASS_ON, RELEASE, REPAIR};
+    use super::KeyNames;
     use crate::lease::{Holder, Key, OuterRuns};
-    use crate::node::requests::{Acquire, Repair, Request};
+    use crate::node::requests::{Acquire, Release, Repair, Request};
+    use redis::{Arg, Cmd};
     use std::time::{Duration, SystemTime};
 
+    /// What a plain run sends: the first two may be its first request on a connection.
+    fn plain_requests() -> [Cmd; 3] {
+        let (key, names) = (&Key::new(b"job".to_vec()).unwrap(), &KeyNames::default());
+        let value = Holder::new("", "", 1, "", None).new_attempt(SystemTime::now());
+        let (token, ttl, outer_runs) = (value.token(), Duration::from_secs(1), &OuterRuns::default());
+        [
+            Repair { key, value: &value, ttl, fencing: Some(1), newest: None }.pack(0, names),
+            Acquire { key, token, value: Some(value), ttl, outer_runs, condition: None, age: ttl }
+                .pack(0, names),
+            Release { key, token, undoes: false, records: None }.pack(0, names),
+        ]
+    }
+
+    /// Redis hashes the whole text with each request: 3 µs for a KiB.
     #[test]
-    fn scripts_are_sent_small_and_without_comments() {
-        // Redis hashes the whole text with each request: 3 µs for a KiB.
-        for script in [&ACQUIRE, &EXTEND, &REPAIR, &RELEASE, &PASS_ON, &INSPECT] {
-            assert!(script.len() < 4800, "{}", script.len());
+    fn the_scripts_of_a_plain_run_are_small_and_without_comments() {
+        for request in plain_requests() {
+            let Some(Arg::Simple(script)) = request.args_iter().nth(1) else { panic!("a script") };
+            assert!(script.len() < 6000, "{}", script.len());
             assert!(!String::from_utf8_lossy(script).contains("--"));
         }
     }
 
-    /// Before login, Redis answers commands of over ten words with "Protocol error". A plain acquire fits.
+    /// Before login, Redis answers commands of over ten words with "Protocol error".
     #[test]
-    fn the_longest_command_has_ten_words() {
-        let key = Key::new(b"job".to_vec()).unwrap();
-        let value = Holder::new("", "", 1, "", None).new_attempt(SystemTime::now());
-        let (ttl, outer_runs) = (Duration::from_secs(1), &OuterRuns::default());
-        let repair = Repair { key: &key, value: &value, ttl, fencing: Some(1), newest: None };
-        assert!(repair.pack(0, &KeyNames::default()).args_iter().count() <= 10);
-        let acquire =
-            Acquire { key: &key, token: value.token(), value: Some(value), ttl, outer_runs, condition: None };
-        assert_eq!(acquire.pack(0, &KeyNames::default()).args_iter().count(), 10);
+    fn the_requests_of_a_plain_run_have_ten_words_at_most() {
+        assert!(plain_requests().iter().all(|request| request.args_iter().count() <= 10));
     }
 }

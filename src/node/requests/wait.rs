@@ -51,12 +51,12 @@ pub enum Woken {
 
 /// Puts an element of another application back into the list that it was taken from.
 pub fn put_back<'a>(key: &'a Key, element: &'a [u8]) -> YesNoRequest<'a> {
-    YesNoRequest::new(key, move |names| eval(PUT_BACK, key, &[SideKey::Wake], names).arg(element).take())
+    YesNoRequest::new(key, move |names| eval(&[PUT_BACK], key, &[SideKey::Wake], names).arg(element).take())
 }
 
 /// For a waiter that stops waiting and may have taken a wake-up: leaves a new one if the lock is free.
 pub fn pass_on(key: &Key) -> YesNoRequest<'_> {
     YesNoRequest::new(key, move |names| {
-        call(PASS_ON, key, &Token::random().to_string(), &[SideKey::Wake], names)
+        call(&[PASS_ON], key, &Token::random().to_string(), &[SideKey::Wake], names)
     })
 }

@@ -1,26 +1,38 @@
--- Prepended to the other scripts. KEYS[1] the lock; KEYS[2..] its side keys; ARGV[1] this run's token, then those of
--- its outer runs; ARGV[2] one letter per side key: w wake, f fence, l last, t tick, n newest, r runs.
--- Redis 6.2 can be configured to replicate scripts verbatim. It then rejects writes after TIME, unless the script
--- switches to effects replication.
+-- Begins nearly every script. KEYS[1] is the lock, KEYS[2..] are its side keys. ARGV[1] is "LETTERS:TOKEN OUTER…": one
+-- letter for each side key (w wake, f fence, l last, t tick, n newest, r runs), our token, and those of our outer runs.
+-- Redis 6 can be configured to replicate scripts verbatim. It then rejects writes after TIME, unless the script switches
+-- to effects replication.
 if redis.replicate_commands then redis.replicate_commands() end
 local K = KEYS[1]
-local token, around = ARGV[1]:match('(%S+)(.*)')
+local letters, token, outer_tokens = ARGV[1]:match('(%a*):(%S*)(.*)')
 local at = {}
-for i = 1, #ARGV[2] do at[ARGV[2]:sub(i, i)] = KEYS[i + 1] end
+for i = 1, #letters do at[letters:sub(i, i)] = KEYS[i + 1] end
 
--- Stores `text` at `name`, unless that key holds another application's data or a newer record. The pattern `head`
--- captures the number by which records are compared.
-local function store(name, head, text, life)
+-- How long things are kept, in ms: a wake-up for a second, the fencing counter for 7 days, records for 35.
+local WAKE_LIFE, FENCE_LIFE, RECORD_LIFE = 1000, 604800000, 3024000000
+-- A value of this length takes no further token, so that scripts can always read all of it.
+local FULL = 60000
+-- `redlock-run stop` appends this to the value. A note cannot match it, because JSON escapes its quotes.
+local STOP = ',"stop":true'
+
+-- Returns the type of a key, and its text up to the byte `last`; '' unless it is a string.
+local function read(name, last)
   local kind = redis.call('TYPE', name).ok
-  local old = kind == 'string' and redis.call('GETRANGE', name, 0, 63) or ''
-  local before = tonumber(old:match(head))
-  if kind ~= 'none' and not (before and before <= tonumber(text:match(head))) then return end
-  redis.call('SET', name, text, 'PX', life)
+  return kind, kind == 'string' and redis.call('GETRANGE', name, 0, last) or ''
 end
 
+-- Returns the server's time in ms, and in µs.
+local function clock()
+  local now = redis.call('TIME')
+  local micros = tonumber(now[1]) * 1000000 + tonumber(now[2])
+  return math.floor(micros / 1000), micros
+end
+
+-- Lua would write a large number with an exponent.
+local function digits(number) return string.format('%.0f', number) end
+
 -- The lock's value is {"token":"T1 T2",…}, with one token per holder. Search only this field: a note may quote a token.
-local kind = redis.call('TYPE', K).ok
-local seen = kind == 'string' and redis.call('GETRANGE', K, 0, 65535) or ''
+local kind, seen = read(K, 65535)
 local tokens, facts = seen:match('^{"token":"([^"]*)(".*)$')
 tokens = ' ' .. (tokens or '') .. ' '
 local function find(one) return tokens:find(' ' .. one .. ' ', 1, true) end
@@ -34,50 +46,31 @@ end
 -- from stale data. It also protects later writes from OOM errors: ZREM needs no memory, and Redis lets a script finish
 -- once it has written. Prefers K:wake, which is nearly always absent, because ZREM on a held lock would add to Redis's
 -- error count.
-local function refused()
+local function write_error()
   local proof = redis.pcall('ZREM', at.w or K, token)
   return type(proof) == 'table' and proof.err and not proof.err:find('WRONGTYPE', 1, true) and proof
 end
 
--- If an outer run holds the lock, adds our token to the value and returns that run's token.
-local function join()
-  for one in around:gmatch('%S+') do
-    if find(one) and (find(token) or #seen < 60000) then
-      if not find(token) then
-        refused()
-        redis.call('SET', K, '{"token":"' .. tokens:sub(2) .. token .. facts, 'KEEPTTL')
-      end
-      return one
-    end
-  end
-end
-
--- Raises the TTL, never lowers it. Fails or returns an error if the server is not a writable master.
-local function lengthen(ttl)
-  if redis.call('PTTL', K) >= tonumber(ttl) then return refused() end
-  redis.call('PEXPIRE', K, ttl)
-end
-
 -- Returns 0 if K:wake is absent, 1 if it holds our wake-up, nil for other data, which must not be touched. If LRANGE is
--- denied (the first version's ACL lacks it), a wake-up is recognised only by its TTL of at most a second.
-local function wakes()
+-- denied (the first version's ACL lacks it), a wake-up is recognised only by its short TTL.
+local function wake_ups()
   local kind = at.w and redis.call('TYPE', at.w).ok
   if kind == 'none' then return 0 end
   local left = kind == 'list' and redis.call('PTTL', at.w) or -1
-  if left < 0 or left > 1000 then return nil end
+  if left < 0 or left > WAKE_LIFE then return nil end
   local list = redis.pcall('LRANGE', at.w, 0, 1)
   return (list.err or #list == 1 and list[1] == '1') and 1 or nil
 end
 
 -- Pushes one wake-up. The woken waiter must still acquire the lock.
 local function wake()
-  local there = wakes()
+  local there = wake_ups()
   if there == 0 then redis.call('RPUSH', at.w, '1') end
-  if there then redis.call('PEXPIRE', at.w, 1000) end
+  if there then redis.call('PEXPIRE', at.w, WAKE_LIFE) end
 end
 
--- Returns this node's last fencing token, or nil if K:fence holds other data.
-local function counted()
-  local last = redis.pcall('GETRANGE', at.f, 0, 31)
+-- Returns this node's last fencing token, or nil if K:fence holds other data. For an absent key, Kvrocks has no text.
+local function last_fencing()
+  local last = redis.pcall('GETRANGE', at.f, 0, 31) or ''
   return type(last) == 'string' and not last:find('%D') and (tonumber(last) or 0) or nil
 end

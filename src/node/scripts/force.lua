@@ -1,6 +1,6 @@
--- Deletes the lock if its value has not changed since it was inspected.
--- ARGV[3] the value that inspect.lua returned. Replies 1 freed, 0 the value has changed.
-if kind ~= 'string' or shown() ~= ARGV[3] then return refused() or 0 end
+-- Deletes the lock if it still has the value that inspect.lua returned. Replies 'yes', or 'no' if the value has changed.
+local inspected = ARGV[2]
+if kind ~= 'string' or shown() ~= inspected then return write_error() or 'no' end
 redis.call('DEL', K)
 wake()
-return 1
+return 'yes'

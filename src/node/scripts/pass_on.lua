@@ -1,7 +1,7 @@
 -- A waiter that gives up may have consumed a wake-up. Pushes a new one if the lock is free.
--- Replies 1 pushed, 0 the lock is held.
-local error = refused()
+-- Replies 'yes', or 'no' if the lock is held.
+local error = write_error()
 if error then return error end
-if kind ~= 'none' then return 0 end
+if kind ~= 'none' then return 'no' end
 wake()
-return 1
+return 'yes'

@@ -1,0 +1,125 @@
+//! Taking a lock.
+
+use super::inspect::Busy;
+use super::script::{ACQUIRE, CONDITIONS, KeyNames, LEASE, call, tokens};
+use super::{Request, TO_HOLD, text, worded};
+use crate::duration::millis;
+use crate::lease::{
+    Condition, Key, LearnedSchedule, LockValue, Newest, Occupant, OuterRuns, SideKey, Tick, TickRecord, Token,
+};
+use crate::node::connection::Effect;
+use crate::node::fault::Fault;
+use redis::{Cmd, Value};
+use std::time::Duration;
+
+/// Takes the lock if it is free, or joins an outer run that holds it.
+pub struct Acquire<'a> {
+    pub key: &'a Key,
+    /// New for each attempt.
+    pub token: Token,
+    /// The value to store. With `None` the request only joins, and never takes a free lock.
+    pub value: Option<LockValue>,
+    pub ttl: Duration,
+    pub outer_runs: &'a OuterRuns,
+    pub condition: Option<Condition>,
+    /// The time since the run was requested, which decides its tick.
+    pub age: Duration,
+}
+
+impl Request for Acquire<'_> {
+    type Reply = Grant;
+
+    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+        let mut wanted = vec![SideKey::Wake, SideKey::Fence];
+        wanted.extend(self.condition.map(Condition::side_key));
+        let script = [LEASE, if self.condition.is_some() { CONDITIONS } else { b"" }, ACQUIRE];
+        let mut cmd = call(&script, self.key, &tokens(self.token, self.outer_runs), &wanted, names);
+        cmd.arg(millis(self.ttl)).arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
+        match self.condition {
+            Some(Condition::OncePer(period)) => {
+                cmd.arg("once_per").arg(&[self.age, period.length(), period.apart()].map(millis)).take()
+            }
+            Some(Condition::Newest(number)) => cmd.arg("newest").arg(number).take(),
+            None => cmd,
+        }
+    }
+
+    fn read(&self, reply: Value) -> Result<Grant, Fault> {
+        let foreign =
+            || Fault::foreign_side_key(self.key, self.condition.map_or(SideKey::Fence, Condition::side_key));
+        match worded(&reply)? {
+            (b"taken", [fencing, requested_at, tick_record]) => {
+                let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
+                let tick = |period| {
+                    Some(LearnedSchedule::after(
+                        before.as_ref(),
+                        period,
+                        text(requested_at).ok()?.parse().ok()?,
+                    ))
+                };
+                let tick = self.condition.and_then(Condition::period).and_then(tick);
+                Ok(Grant::Taken { fencing: text(fencing)?.parse().ok(), tick })
+            }
+            (b"joined", [token]) => {
+                Token::parse(&text(token)?).map(Grant::Joined).ok_or_else(Fault::unexpected)
+            }
+            (b"busy", [kind, Value::Int(pttl), Value::BulkString(value), Value::Int(wakes)]) => {
+                match Busy::read(kind, *pttl, value)? {
+                    Busy { occupant: Occupant::Data(kind), .. } => Err(Fault::not_a_lock(self.key, &kind)),
+                    busy => Ok(Grant::Busy(Busy { wakes: *wakes == 1, ..busy })),
+                }
+            }
+            (b"free", []) => Ok(Grant::Free),
+            (b"foreign", [what]) if text(what)? == "fence" => {
+                Err(Fault::foreign_side_key(self.key, SideKey::Fence))
+            }
+            (b"foreign", [_]) => Err(foreign()),
+            (b"done", [Value::BulkString(tick_record), Value::Int(requested_at)]) => {
+                let tick_record = serde_json::from_slice(tick_record).map_err(|_| foreign())?;
+                Ok(Grant::Done(tick_record, requested_at.unsigned_abs()))
+            }
+            (b"outdated", [Value::BulkString(newest)]) => {
+                serde_json::from_slice(newest).map(Grant::Outdated).map_err(|_| foreign())
+            }
+            _ => Err(Fault::unexpected()),
+        }
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, TO_HOLD)
+    }
+
+    fn effect(&self) -> Effect {
+        Effect::Sets
+    }
+
+    fn must_be_replicated(&self, reply: &Grant) -> bool {
+        reply.is_ours()
+    }
+}
+
+#[derive(Debug)]
+pub enum Grant {
+    /// It was free and is ours.
+    Taken {
+        /// `None` if fencing tokens are turned off.
+        fencing: Option<u64>,
+        /// With `--once-per`: the tick and schedule to store on this node when the run completes.
+        tick: Option<(Tick, LearnedSchedule)>,
+    },
+    /// The outer run with this token shares the lock with us.
+    Joined(Token),
+    Busy(Busy),
+    /// The lock is free, but the request was only to join.
+    Free,
+    /// This tick has already been completed. Includes the request time of our run, by the node's clock.
+    Done(Box<TickRecord>, u64),
+    /// This newer run has been started.
+    Outdated(Box<Newest>),
+}
+
+impl Grant {
+    pub const fn is_ours(&self) -> bool {
+        matches!(self, Self::Taken { .. } | Self::Joined(_))
+    }
+}

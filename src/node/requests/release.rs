@@ -1,0 +1,93 @@
+//! Giving a lock back, and the records that are stored with that.
+
+use super::script::{KeyNames, RECORDS, RELEASE, STORE, call, json};
+use super::{Request, TO_HOLD, text};
+use crate::duration::millis;
+use crate::lease::{
+    Fingerprint, Key, LearnedSchedule, Period, Record, RunEnd, SideKey, Tick, TickRecord, Token,
+};
+use crate::node::connection::Effect;
+use crate::node::fault::Fault;
+use redis::{Cmd, Value};
+
+/// Releases the lock. The reply says whether it was ours.
+pub struct Release<'a> {
+    pub key: &'a Key,
+    pub token: Token,
+    /// True when undoing an attempt, which may or may not have set the key. No waiter is woken.
+    pub undoes: bool,
+    pub records: Option<&'a RunRecords>,
+}
+
+impl Request for Release<'_> {
+    type Reply = bool;
+
+    fn pack(&self, index: usize, names: &KeyNames) -> Cmd {
+        let mut wanted = if self.undoes { Vec::new() } else { vec![SideKey::Wake] };
+        if self.records.is_some() {
+            wanted.extend([SideKey::Last, SideKey::Tick, SideKey::Fence, SideKey::Runs]);
+        }
+        let mut cmd = call(&[STORE, RECORDS, RELEASE], self.key, &self.token.to_string(), &wanted, names);
+        if let Some(records) = self.records {
+            cmd.arg(records.record.as_ref().map_or_else(|| "killed".to_owned(), json));
+            cmd.arg(records.tick_at(index).unwrap_or_default());
+        }
+        cmd
+    }
+
+    fn read(&self, reply: Value) -> Result<bool, Fault> {
+        match &*text(&reply)? {
+            "ours" => Ok(true),
+            "not ours" => Ok(false),
+            _ => Err(Fault::unexpected()),
+        }
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, TO_HOLD)
+    }
+
+    fn effect(&self) -> Effect {
+        Effect::Frees
+    }
+
+    /// Without replication, a new master could keep the lock until it expires, or lack the tick record.
+    fn must_be_replicated(&self, released: &bool) -> bool {
+        *released || self.records.is_some_and(|records| records.tick_record.is_some())
+    }
+}
+
+/// The records that a release stores.
+#[derive(Clone, Debug)]
+pub struct RunRecords {
+    /// `None` if redlock-run was killed: the script then builds the record from the lock's value.
+    pub record: Option<Record>,
+    /// Set if the run completed a tick of `--once-per`.
+    pub tick_record: Option<FinishedTick>,
+}
+
+impl RunRecords {
+    /// The tick record for the node at `index`, and its TTL in milliseconds.
+    fn tick_at(&self, index: usize) -> Option<(String, u64)> {
+        let FinishedTick { command, ticks, period } = self.tick_record.as_ref()?;
+        // If this node returned no tick at acquisition, use another node's.
+        let (tick, schedule) = ticks.get(index).into_iter().chain(ticks).flatten().next()?.clone();
+        let holder = self.record.as_ref()?.holder.clone();
+        Some((TickRecord { tick, command: *command, holder, schedule }.text(), millis(period.memory())))
+    }
+
+    /// The corrected records for a run whose release found the lock lost; `None` if there is nothing to correct.
+    pub fn lost(self) -> Option<Self> {
+        let record = self.record.filter(|record| record.end != RunEnd::Lost(true))?;
+        Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), tick_record: None })
+    }
+}
+
+/// The data for the tick record on each node.
+#[derive(Clone, Debug)]
+pub struct FinishedTick {
+    pub command: Fingerprint,
+    /// One entry per node, by that node's clock; `None` if the node did not grant the lock.
+    pub ticks: Vec<Option<(Tick, LearnedSchedule)>>,
+    pub period: Period,
+}

@@ -1,0 +1,50 @@
+-- Precedes acquire.lua if the run has a condition. Each function reads its own arguments, from ARGV[5] on, and returns
+-- the reply that refuses the run. Otherwise it may return, after nil, what the reply 'taken' is to carry.
+-- Replies:
+-- {'foreign', 'condition'}: another application's data is stored at the condition's side key
+-- {'done', tick record, request time of the run}: this tick has already been completed
+-- {'outdated', value of K:newest}: a newer run has started
+local conditions = {}
+
+-- Returns the record at `name` or '', and the number of its first JSON member, `member`. Or, third, the reply to give.
+local function read_record(name, member)
+  local text = redis.pcall('GETRANGE', name, 0, 1100) or ''
+  local foreign = {'foreign', 'condition'}
+  if type(text) ~= 'string' then return nil, nil, text.err:find('WRONGTYPE', 1, true) and foreign or text end
+  local number = tonumber(text:match('^{"' .. member .. '":(%d+),') or '')
+  return text, number, text ~= '' and not number and foreign
+end
+
+function conditions.newest()
+  local ours = tonumber(ARGV[5])
+  local record, newest, failure = read_record(at.n, 'newest')
+  if failure then return failure end
+  if newest and newest > ours then return write_error() or {'outdated', record} end
+end
+
+-- Replies that this tick is done, and passes the wake-up on: the other runs of the tick are to hear it too.
+local function done(record, requested_at)
+  local error = write_error()
+  if error then return error end
+  wake()
+  return {'done', record, requested_at}
+end
+
+-- In ms: the age of the run, the period, and how far apart hosts may start.
+function conditions.once_per()
+  local age, period, apart = tonumber(ARGV[5]), tonumber(ARGV[6]), tonumber(ARGV[7])
+  local now = clock()
+  local requested_at = now - age
+  local record, last, failure = read_record(at.t, 'tick')
+  if failure then return failure end
+  if last and last > now + apart then
+    -- The record was written while the clock was ahead. It would suppress the next tick and block newer records.
+    redis.call('DEL', at.t)
+    record = ''
+  elseif last then
+    -- Early versions store no phase. The period may have been shortened since the record was written.
+    local phase = tonumber(record:match('^{"tick":%d+,"phase":(%d+),') or '') or last + period - math.max(apart, period / 4)
+    if requested_at < math.min(phase, last + period) then return done(record, requested_at) end
+  end
+  return nil, digits(requested_at), record
+end
