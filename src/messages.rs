@@ -1,7 +1,7 @@
 //! Sentences that several commands print, and the exit status of a fault.
 
 use crate::calendar;
-use crate::config::{CannotRun, DEFAULT_URL, SETTINGS_FILE};
+use crate::config::{CannotRun, DEFAULT_URL, SETTINGS_FILE, remark_on_empty_url};
 use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::exit_status::{Ending, ExitStatus};
@@ -106,8 +106,9 @@ pub fn fault(fault: &Fault, default_url: bool) -> String {
         _ => format!("Redis at {node}: {text}"),
     };
     let default = || {
-        (default_url && fault.kind == FaultKind::NoAnswer)
-            .then(|| format!("this is the default address; {}", how_to_name_a_redis()))
+        (default_url && fault.kind == FaultKind::NoAnswer).then(|| {
+            format!("this is the default address{}; {}", remark_on_empty_url(), how_to_name_a_redis())
+        })
     };
     match fault.hint.clone().or_else(default) {
         Some(text_of_hint) => format!("{text}\n{}", hint(&text_of_hint)),
@@ -122,7 +123,10 @@ fn how_to_name_a_redis() -> String {
 /// Warns that the default address is in use. Runs on different hosts then do not exclude each other, because each locks
 /// in its own Redis.
 pub fn no_redis_named() {
-    let fact = format!("no Redis is named: using {DEFAULT_URL} on this host, which other hosts do not share");
+    let fact = format!(
+        "no Redis is named{}: using {DEFAULT_URL} on this host, which other hosts do not share",
+        remark_on_empty_url()
+    );
     stderr::say(&format!("{fact}\n{}", hint(&how_to_name_a_redis())));
 }
 
@@ -144,11 +148,10 @@ pub fn tick_is_done(
 }
 
 /// The error when a different command has completed this tick: with a shared key, one of the two would never run.
-pub fn tick_of_another(key: &Key, ours: &Holder, tick_record: &TickRecord) -> String {
+pub fn tick_of_another(key: &Key, ours: &Holder, tick_record: &TickRecord, same_program: bool) -> String {
     let (theirs, holder) =
         (quote(tick_record.holder.job()), escape(tick_record.holder.user_at_host.as_bytes()));
-    let difference =
-        if ours.runs_same_program(&tick_record.holder) { "with other arguments" } else { "another command" };
+    let difference = if same_program { "with other arguments" } else { "another command" };
     let (key_text, program) = (escape(key.as_bytes()), escape(ours.job()));
     let fact = format!("{holder} already ran {theirs} ({difference}) under lock {key} for this tick");
     let own = format!("redlock-run --once-per … -k OTHER -- redlock-run -k {key_text} -- {program}");

@@ -2,7 +2,7 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `slips` | hints for common mistakes in a command line |
+//! | `slips`, `guess` | hints for common mistakes in a command line, and for unknown options |
 //! | `plain` | a fast path for the usual line of a run |
 //! | `verbs`, `args` | options and help |
 //!
@@ -10,6 +10,7 @@
 //! word is `status`. So runs and verbs have a parser each.
 
 mod args;
+mod guess;
 mod plain;
 mod slips;
 mod verbs;
@@ -73,8 +74,9 @@ pub fn parse(words: &[OsString]) -> Result<Invocation, UserError> {
             None => slips::misread(&words, &run).map_or(Ok(Invocation::Run(run)), Err),
         },
         Err(error) if !error.use_stderr() => slips::help_for_a_host(&words)
+            .or_else(|| slips::text_instead_of_a_run(&words))
             .map_or_else(|| Ok(Invocation::Text(error.render().to_string())), Err),
-        other => other.map_err(|error| slips::not_understood(&error)),
+        other => other.map_err(|error| slips::not_understood(&error, &words)),
     }
 }
 

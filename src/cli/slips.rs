@@ -2,31 +2,19 @@
 //! the correct form. Messages do not repeat the values of unknown options, which may be passwords.
 
 use super::args::RunArgs;
+use super::guess::{self, NAMES_A_HOST};
 use super::is_verb;
-use crate::escape::escape;
+use crate::escape::{escape, shell_word};
 use crate::exit_status::{UserError, usage};
-use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Arg, ArgAction, CommandFactory};
 use std::ffi::OsString;
 use std::io::IsTerminal;
-
-const NAMES_A_HOST: &str = "did you mean --url HOST:PORT?";
-
-/// Options of redis-cli, timeout(1) and other tools, each with a hint at our equivalent.
-const OF_OTHERS: [(&[&str], &str); 4] = [
-    (&["-h", "-p", "-s", "--host", "--port", "--socket"], NAMES_A_HOST),
-    (&["-a", "--pass", "--password", "--askpass"], "did you mean --password-file FILE?"),
-    (&["--tls"], "did you mean --url rediss://HOST:PORT?"),
-    (
-        &["--limit", "--time-limit", "--max-time", "--max-runtime", "--run-timeout"],
-        "to limit how long the command runs: -- timeout 2h COMMAND",
-    ),
-];
 
 /// Rewrites `help status`, `-h status` and `status --key KEY` into the forms that the parsers accept.
 pub(super) fn put_right(words: &[OsString]) -> Vec<OsString> {
     let Some((first, rest)) = words.split_first() else { return Vec::new() };
-    let asks_about_a_verb = first == "-h" && rest.len() == 1 && is_verb(&rest[0]);
+    let asks_about_a_verb = (first == "-h" || first == "--help") && rest.len() == 1 && is_verb(&rest[0]);
     if first == "help" || asks_about_a_verb {
         return rest.iter().cloned().chain(["--help".into()]).collect();
     }
@@ -80,7 +68,8 @@ pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserEr
         && dashes == "--"
     {
         let more = if rest.is_empty() { "" } else { " …" };
-        let line = format!("redlock-run --key {first} -- {}{more}", command.to_string_lossy());
+        let [key, command] = [first.as_bytes(), command.as_encoded_bytes()].map(shell_word);
+        let line = format!("redlock-run --key {key} -- {command}{more}");
         return Some(usage("no lock is named").hint(line));
     }
     if !ours.is_empty() {
@@ -114,6 +103,22 @@ pub(super) fn help_for_a_host(words: &[OsString]) -> Option<UserError> {
     has_value.then(|| usage("-h prints the help, and nothing was run").hint(NAMES_A_HOST))
 }
 
+/// Rejects `-V --key job -- deploy`, and the same with the help: a script would take the status 0 for the command's.
+pub(super) fn text_instead_of_a_run(words: &[OsString]) -> Option<UserError> {
+    let flag = |short, long| Arg::new(long).short(short).long(long).action(ArgAction::Count);
+    let parser = RunArgs::command().no_binary_name(true).disable_help_flag(true).disable_version_flag(true);
+    let found = parser.args([flag('h', "help"), flag('V', "version")]).try_get_matches_from(words).ok()?;
+    let (fact, hint) = match (found.get_count("version"), found.get_count("help")) {
+        (1.., _) => ("-V prints the version", "leave it out; -v prints each step"),
+        (_, 1..) if found.contains_id("key") => {
+            ("--help prints the help", "leave it out, or put it behind the command")
+        }
+        _ => return None,
+    };
+    let has_command = found.contains_id("command") || found.contains_id("shell_command");
+    has_command.then(|| usage(format!("{fact}, and nothing was run")).hint(hint))
+}
+
 /// The error for a missing key or command. One cause is a `%` in a crontab: cron cuts the line there and passes the
 /// rest as standard input.
 pub fn incomplete(fact: &str) -> UserError {
@@ -122,24 +127,18 @@ pub fn incomplete(fact: &str) -> UserError {
     usage(fact).hint(format!("{line}{hint}"))
 }
 
-/// Condenses clap's error to one line and a hint.
-pub(super) fn not_understood(error: &clap::Error) -> UserError {
+/// Condenses clap's error to one line and a hint. Its own tips are dropped: they guess far, or advise to insert `--`,
+/// which would run the unknown option as a command.
+pub(super) fn not_understood(error: &clap::Error, words: &[OsString]) -> UserError {
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text);
     let paragraph = text.split("\n\n").next().unwrap_or_default();
     let fact = paragraph.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    let option = match error.get(ContextKind::InvalidArg) {
-        Some(ContextValue::String(option)) if error.kind() == ErrorKind::UnknownArgument => option,
-        _ => "",
+    let usage_line = text.lines().find_map(|line| line.strip_prefix("Usage: "));
+    let hint = match (error.kind(), error.get(ContextKind::InvalidArg), usage_line) {
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(option)), _) => guess::hint(option, words),
+        (ErrorKind::MissingRequiredArgument, _, Some(line)) => line.to_owned(),
+        _ => guess::hint("", words),
     };
-    let of_others =
-        OF_OTHERS.iter().find(|(names, _)| names.contains(&option)).map(|(_, hint)| (*hint).into());
-    // Keep only clap's tip "a similar argument exists". Its other tip, to insert `--`, would run the unknown option as
-    // a command.
-    let tip = || text.lines().find_map(|line| line.trim().strip_prefix("tip: a similar"));
-    let similar = || tip().filter(|_| !option.is_empty()).map(|tip| format!("a similar{tip}"));
-    let usage_line = || text.lines().find_map(|line| line.strip_prefix("Usage: ")).map(str::to_owned);
-    let missing = || usage_line().filter(|_| error.kind() == ErrorKind::MissingRequiredArgument);
-    let hint = of_others.or_else(similar).or_else(missing).unwrap_or_else(|| "redlock-run --help".to_owned());
     usage(escape(fact.as_bytes())).hint(hint)
 }

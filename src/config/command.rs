@@ -1,7 +1,7 @@
 //! Checks that the command can be started, before the lock is taken.
 
 use super::values::Result;
-use crate::escape::quote;
+use crate::escape::{quote, shell_word};
 use crate::exit_status::{ExitStatus, UserError};
 use nix::errno::Errno;
 use nix::sys::statvfs::{FsFlags, statvfs};
@@ -49,7 +49,7 @@ pub(super) fn check_command(command: &[OsString]) -> Result<()> {
 /// The error for a command that cannot be started. `alone`: it has no arguments.
 pub fn cannot_run(command: &OsStr, alone: bool, why: CannotRun) -> UserError {
     let error = |status, fact| UserError { status, fact, hint: None };
-    let name = quote(command.as_bytes());
+    let (name, word) = (quote(command.as_bytes()), shell_word(command.as_bytes()));
     if let (CannotRun::NotFound, Some(variable)) = (why, variable_in_front(command)) {
         // Omit the variable's value: it may be a password.
         return error(ExitStatus::NotFound, format!("'{variable}=…': command not found"))
@@ -59,7 +59,7 @@ pub fn cannot_run(command: &OsStr, alone: bool, why: CannotRun) -> UserError {
         CannotRun::NotFound => {
             let looks_like_shell = alone && command.as_bytes().contains(&b' ');
             let hint = if looks_like_shell {
-                format!("-- sh -c {name}")
+                format!("-- sh -c {word}")
             } else {
                 "check its spelling and PATH".into()
             };
@@ -68,7 +68,7 @@ pub fn cannot_run(command: &OsStr, alone: bool, why: CannotRun) -> UserError {
         CannotRun::NotExecutable(reason) => {
             let hint = mount_without_exec(Path::new(command)).map_or_else(
                 || "it must be a file with execute permission (chmod +x)".to_owned(),
-                |mount| format!("{} is mounted with noexec: -- sh {name}, or move the file", mount.display()),
+                |mount| format!("{} is mounted with noexec: -- sh {word}, or move the file", mount.display()),
             );
             error(ExitStatus::NotExecutable, format!("{name}: cannot be executed: {}", reason.to_lowercase()))
                 .hint(hint)

@@ -4,7 +4,7 @@ use super::values::{
     Result, bare, environment_duration, exclude, option_duration, optional_duration, variable,
 };
 use crate::cli::incomplete;
-use crate::escape::quote;
+use crate::escape::{quote, shell_word};
 use crate::exit_status::{UserError, contradiction, usage};
 use crate::lease::{Holder, Key, KeyError, LONGEST_NOTE, LONGEST_TTL, Period, SHORTEST_TTL, Token};
 use crate::lock::WaitLimit;
@@ -55,15 +55,27 @@ pub fn note(given: Option<&OsStr>) -> Option<String> {
     Some(words.chars().take(LONGEST_NOTE).collect())
 }
 
+/// The TTL of a run.
 pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
+    ttl_or_hint(given, |time| format!("to limit how long a command runs: -- timeout {time} COMMAND"))
+}
+
+/// The TTL of locks that are not renewed.
+pub fn acquire_ttl(given: Option<&OsStr>) -> Result<Duration> {
+    ttl_or_hint(given, |_| "for a longer pause, disable the job where it is scheduled".to_owned())
+}
+
+/// `if_too_long` makes a hint from the value.
+fn ttl_or_hint(given: Option<&OsStr>, if_too_long: fn(&str) -> String) -> Result<Duration> {
     let in_range = |name: &str, text: &OsStr, ttl| {
         let fact = || format!("{name} {}: a TTL is 100ms to 24h", quote(text.as_bytes()));
         (SHORTEST_TTL..=LONGEST_TTL).contains(&ttl).then_some(ttl).ok_or_else(fact)
     };
     if let Some(text) = given {
         let ttl = option_duration("--ttl", text)?;
-        let hint = || format!("to limit how long a command runs: -- timeout {} COMMAND", text.display());
-        return in_range("--ttl", text, ttl).map_err(|fact| usage(fact).hint(hint()));
+        return in_range("--ttl", text, ttl).map_err(usage).map_err(|error| {
+            if ttl > LONGEST_TTL { error.hint(if_too_long(&shell_word(text.as_bytes()))) } else { error }
+        });
     }
     let Some(text) = variable("REDLOCK_RUN_TTL") else { return Ok(DEFAULT_TTL) };
     in_range("REDLOCK_RUN_TTL", &text, environment_duration("REDLOCK_RUN_TTL", &text)?).map_err(contradiction)

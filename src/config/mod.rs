@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `run` | all settings of a run |
 //! | `lock` | settings shared by runs and verbs: key, TTL, wait, note |
-//! | `command` | whether the command can be started |
+//! | `command`, `script` | whether the command can be started; what an interpreter runs |
 //! | `server` | Redis addresses and timeouts |
 //! | `login`, `tls` | credentials; certificates |
 //! | `unnamed` | whether sudo or su may have dropped the address |
@@ -19,6 +19,7 @@ mod files;
 mod lock;
 mod login;
 mod run;
+mod script;
 mod server;
 mod settings;
 mod tls;
@@ -26,9 +27,10 @@ mod unnamed;
 mod values;
 
 pub use command::{CannotRun, cannot_run};
-pub use lock::{MOST_SLOTS, existing_key, holder, key, note, slots, token, ttl, wait_limit};
+pub use lock::{MOST_SLOTS, acquire_ttl, existing_key, holder, key, note, slots, token, ttl, wait_limit};
 pub use login::loose_password_file;
 pub use run::{RunConfig, Verbosity};
 pub use server::{DEFAULT_URL, nodes};
 pub use settings::{SETTINGS_FILE, Settings};
+pub use unnamed::remark_on_empty_url;
 pub use values::optional_duration;

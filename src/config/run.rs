@@ -2,11 +2,12 @@
 
 use super::command::{base_name, check_command, launched_program};
 use super::lock::{holder, key, note, slots, ttl, wait_limit};
+use super::script::script;
 use super::server::nodes;
-use super::values::{Result, exclude, optional_duration, variable};
+use super::values::{Result, exclude, option_duration, optional_duration, variable};
 use crate::child::signal_number;
 use crate::cli::{OutputArgs, RunArgs, incomplete};
-use crate::duration::show;
+use crate::duration::{self, DurationError, show};
 use crate::escape::quote;
 use crate::exit_status::{ExitStatus, contradiction, usage};
 use crate::lease::{Condition, Fingerprint, Holder, OuterRuns, Period, SideKey, Timing, random_below, up_to};
@@ -85,6 +86,9 @@ impl RunConfig {
         let holder =
             Holder { slots: (slots > 1).then_some(slots), launches: launched_program(&command), ..holder };
         let fingerprint = Fingerprint::of(&command.iter().map(|word| word.as_bytes()));
+        let program = holder.launches.as_ref().unwrap_or(&holder.program);
+        let script = once_per.and_then(|_| script(&command, program));
+        let fingerprint = fingerprint.with_script(script.map(OsStrExt::as_bytes));
         let argv = command.into_iter().map(|word| CString::new(word.into_vec()));
         let argv: Result<Vec<_>, _> = argv.collect();
         let outer_runs = variable("REDLOCK_RUN_HELD").unwrap_or_default();
@@ -135,9 +139,16 @@ fn verbosity(args: &OutputArgs) -> Result<Verbosity> {
 /// Returns the period, and whether `--once-per` is ignored because the command was typed on a terminal: a manual run
 /// must not replace the scheduled one.
 fn once_per(args: &RunArgs) -> Result<(Option<Period>, bool)> {
-    let Some(period) = optional_duration("--once-per", args.once_per.as_deref())? else {
-        return Ok((None, false));
-    };
+    let Some(text) = args.once_per.as_deref() else { return Ok((None, false)) };
+    let period =
+        option_duration("--once-per", text).map_err(|error| match text.to_str().map(duration::parse) {
+            Some(Err(DurationError::UnknownUnit(unit)))
+                if unit == "M" || unit.to_lowercase().starts_with("mo") =>
+            {
+                error.hint("the shortest month is 28d; with 30d, the run in March would be skipped")
+            }
+            _ => error,
+        })?;
     if period < SHORTEST_PERIOD {
         return Err(
             usage("--once-per: a period is one second at least").hint("as in --once-per 5m for */5 * * * *")
@@ -177,12 +188,12 @@ fn newest(args: &RunArgs) -> Result<Option<u64>> {
 
 /// Whether the command was typed in an interactive shell. Having a terminal is not enough: CI jobs have one, and so do
 /// cron jobs in a container with `tty: true`. But a shell puts each command line in a new foreground process group.
-/// Cron jobs are never in the foreground, and CI jobs stay in the session leader's group.
+/// Cron jobs are never in the foreground, and CI jobs stay in the session leader's group. So does the leader itself,
+/// as under `docker exec -t` or `ssh -tt`.
 fn is_typed() -> bool {
     let group = nix::unistd::getpgrp();
     let has_terminal = nix::unistd::tcgetpgrp(std::io::stdin()).is_ok_and(|foreground| foreground == group);
-    let leader = nix::unistd::getsid(None).ok();
-    let is_in_leaders_group = leader == Some(group) && leader != Some(nix::unistd::getpid());
+    let is_in_leaders_group = nix::unistd::getsid(None) == Ok(group);
     has_terminal && !is_in_leaders_group && variable("CI").is_none()
 }
 

@@ -1,9 +1,17 @@
 //! Decides whether it is safe to fall back to the local Redis when no address is configured.
 
-use super::settings::SETTINGS_FILE;
-use super::values::{Result, raw_variable};
+use super::settings::{SETTINGS_FILE, URL};
+use super::values::{Result, raw_variable, variable};
 use crate::exit_status::contradiction;
 use std::fs;
+
+/// A remark for messages about the default address, or an empty text. A variable is empty where a CI service lacks the
+/// secret that should fill it.
+pub fn remark_on_empty_url() -> String {
+    let is_empty = |name: &&str| std::env::var_os(name).is_some() && variable(name).is_none();
+    let empty = [URL, "REDIS_URL"].into_iter().find(is_empty);
+    empty.map(|name| format!(" ({name} is set, but empty)")).unwrap_or_default()
+}
 
 /// Fails under sudo and similar programs, which clear the environment and may have dropped the caller's
 /// `REDLOCK_RUN_URL`. The run would then lock in the local Redis, and another host could run the same job.

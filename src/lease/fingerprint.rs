@@ -11,6 +11,9 @@ pub struct Fingerprint {
     /// The hash of the arguments split into shell words, with all parts of URLs. Older versions do not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     words: Option<u64>,
+    /// The hash of what an interpreter runs: `a.sh` in `sh a.sh`. Older versions do not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    script: Option<u64>,
 }
 
 impl Fingerprint {
@@ -22,7 +25,16 @@ impl Fingerprint {
             word.split(move |byte| is_url && *byte == b'/')
         });
         let words = words.map(|word| word.strip_suffix(b"/").unwrap_or(word));
-        Self { command: hash(arguments.clone()), words: Some(hash(words)) }
+        Self { command: hash(arguments.clone()), words: Some(hash(words)), script: None }
+    }
+
+    pub fn with_script(self, script: Option<&[u8]>) -> Self {
+        Self { script: script.map(|script| hash(std::iter::once(script))), ..self }
+    }
+
+    /// Whether both are known to give their interpreters different scripts.
+    pub fn runs_another_script(self, other: Self) -> bool {
+        self.script.zip(other.script).is_some_and(|(ours, theirs)| ours != theirs)
     }
 
     pub fn differs_from(self, other: Self) -> bool {

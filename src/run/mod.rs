@@ -19,7 +19,6 @@ use crate::exit_status::{Ending, ExitStatus, UserError};
 use crate::lease::{Record, Token};
 use crate::lock::{Acquisition, Held, LockOptions, Released, Renewer, RenewerFds, release};
 use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, pause};
-use crate::stderr::say;
 use crate::threads;
 use anyhow::{Context, Result};
 use report::RunReport;
@@ -62,10 +61,7 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
     let mut acquisition = Acquisition::begin(&mut nodes, &config.options, &announce);
     let prepared = Prepared::new(shared, config.argv, policy, release_lock);
     let prepared = prepared.inspect_err(|_| acquisition.leave()).map_err(refused)?;
-    if config.by_hand && config.verbosity > Verbosity::Quiet {
-        let fact = "--once-per is ignored on a terminal";
-        say(&format!("{fact}: the command runs now, and the scheduled run still takes place"));
-    }
+    waiting.tell_surprises();
     let mut until_signal = UntilSignal { prepared: Some(&prepared), ..UntilSignal::new(&mut signals, 1) };
     let outcome = acquisition.finish(&mut until_signal, &mut |progress| waiting.handle(&progress));
     let held = match waiting.end(outcome, until_signal.last) {

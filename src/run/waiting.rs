@@ -70,6 +70,22 @@ impl<'a> Waiting<'a> {
         Self { config, started, form, told: None, away: None, next, showing: false }
     }
 
+    /// Tells a person at a terminal where the line does something else than it seems to.
+    pub(super) fn tell_surprises(&self) {
+        if self.config.verbosity == Verbosity::Quiet {
+            return;
+        }
+        if self.config.by_hand {
+            say(
+                "--once-per is ignored on a terminal: the command runs now, and the scheduled run still takes place",
+            );
+        }
+        let key = self.config.options.key();
+        if key.as_bytes().contains(&b'*') && std::io::stderr().is_terminal() {
+            say(&format!("{key} is no pattern here: this run locks that very name, and pauses no other job"));
+        }
+    }
+
     fn waited(&self) -> Duration {
         self.started.elapsed()
     }
@@ -247,8 +263,10 @@ fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) ->
     let differs = tick_record.command.differs_from(config.fingerprint);
     // If another host ran the same program with other arguments, assume the same crontab line: it may contain
     // $(hostname), or a change is being rolled out. If this host did, two lines share the key and one would never run.
-    if differs && (!ours.runs_same_program(theirs) || ours.host() == theirs.host()) {
-        say(&tick_of_another(config.options.key(), ours, tick_record));
+    let same_program =
+        ours.runs_same_program(theirs) && !tick_record.command.runs_another_script(config.fingerprint);
+    if differs && (!same_program || ours.host() == theirs.host()) {
+        say(&tick_of_another(config.options.key(), ours, tick_record, same_program));
         return ExitStatus::Config.into();
     }
     let verbose = config.verbosity == Verbosity::Verbose;

@@ -17,7 +17,7 @@ use anyhow::{Context, Result};
 
 /// Takes the locks and prints the token that releases them. The locks are not renewed.
 pub(super) fn acquire(args: &AcquireArgs) -> Result<Ending> {
-    let ttl = config::ttl(args.ttl.as_deref())?;
+    let ttl = config::acquire_ttl(args.ttl.as_deref())?;
     let wait_limit = config::wait_limit(args.nonblock, args.wait.as_deref(), None)?;
     let note = config::note(args.note.as_deref());
     let names = read(&args.keys, |key| config::key(Some(key)))?;

@@ -156,3 +156,24 @@ fn two_hosts_with_the_same_settings_file_run_the_job_once_silently() {
     }
     assert_eq!(jobs, 1);
 }
+
+/// A CI service puts an empty text in the place of a secret that is missing.
+#[test]
+fn the_warning_and_the_error_say_that_the_variable_is_empty() {
+    if !host::possible("the_warning_and_the_error_say_that_the_variable_is_empty") {
+        return;
+    }
+    host::on_another_host(|| {
+        let says_so = |line: &[&str], name: &str, value: &str| {
+            let outcome = Run::without_url(line).env(name, value).finish();
+            let all = outcome.stdout_text() + &outcome.stderr_text();
+            outcome.check(all.contains(&format!("{name} is set, but empty")), "the reason");
+        };
+        says_so(&["-n", "--key", KEY, "true"], "REDLOCK_RUN_URL", "");
+        let _redis = local_redis();
+        for line in [&["--key", KEY, "true"][..], &["status"], &["check"]] {
+            says_so(line, "REDLOCK_RUN_URL", "");
+            says_so(line, "REDIS_URL", "\"\"");
+        }
+    });
+}

@@ -24,6 +24,8 @@ mod interface;
 mod limits;
 /// Checks and metrics.
 mod monitoring;
+/// Each option beside each other one, and in a nested run.
+mod option_pairs;
 /// What is printed and what is not.
 mod output;
 /// The settings file.

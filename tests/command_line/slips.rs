@@ -1,6 +1,7 @@
 //! Common mistakes on the command line: no unintended command runs, and a hint shows the correct form.
 
 use crate::support::jobs::{KEY, sh, write_executable};
+use crate::support::pty::Pty;
 use crate::support::{JobDir, Outcome, Run, Server};
 
 fn run_without_redis(args: &[&str]) -> Outcome {
@@ -156,4 +157,68 @@ fn a_connection_string_gets_a_hint_with_the_url_form() {
     let server = Server::start();
     let outcome = sh(&server, &[], "true").env("REDLOCK_RUN_URL", azure).finish();
     outcome.stderr_contains("hint: write it as rediss://:PASSWORD@HOST:6380").expect_status(78);
+}
+
+/// With status 0, a script would go on as if the command had run.
+#[test]
+fn the_version_or_the_help_is_not_printed_instead_of_running_a_command() {
+    for line in
+        ["-V --key d -- deploy", "--key d --version -c deploy", "-nV -k d deploy", "-V status --failed"]
+            .into_iter()
+            .chain(["--key d --help -- deploy", "-nh -k d deploy"])
+    {
+        let words: Vec<&str> = line.split(' ').collect();
+        run_without_redis(&words).stderr_contains("and nothing was run").expect_status(64);
+    }
+    for line in [&["-V"][..], &["-v", "--version"], &["--key", KEY, "--help"]] {
+        run_without_redis(line).stdout_contains("redlock-run ").expect_status(0);
+    }
+    run_without_redis(&["--help", "status"]).stdout_contains("Usage: redlock-run status").expect_status(0);
+}
+
+#[test]
+fn a_hint_fits_its_verb_and_makes_no_far_guess() {
+    for (line, hint) in [
+        ("acquire --ttl 3d job", "for a longer pause, disable the job where it is scheduled"),
+        ("stop --signal KILL job", "--signal is an option of a run, not of stop"),
+        ("status --since 1h", "redlock-run status --help"),
+        ("status --limit 5", "redlock-run status --help"),
+        ("status -a", "redlock-run status --help"),
+        ("status -p job", "redlock-run status --help"),
+        ("stop -s KILL job", "redlock-run stop --help"),
+        ("status -s /run/redis.sock", "did you mean --url PATH?"),
+        ("status --hisotry", "did you mean --history?"),
+        ("--since 1h -k job true", "redlock-run --help"),
+        ("--json -k job true", "--json is an option of status, not of a run"),
+        ("--once 1h -k job true", "did you mean --once-per?"),
+        ("--once-per 1M -k job true", "the shortest month is 28d"),
+        ("--once-per 1month -k job true", "the shortest month is 28d"),
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        run_without_redis(&words).stderr_contains(&format!("hint: {hint}")).expect_status(64);
+    }
+    let too_short = run_without_redis(&["--ttl", "50ms", "--key", KEY, "true"]);
+    too_short.stderr("redlock-run: --ttl '50ms': a TTL is 100ms to 24h\n").expect_status(64);
+}
+
+#[test]
+fn on_a_terminal_a_run_says_that_its_key_is_no_pattern() {
+    let server = Server::start();
+    let line = ["--key", "prod-*", "--", "sh", "-c", "echo \"holds $REDLOCK_RUN_KEY\""];
+    let shown = Pty::spawn(Run::on(&server, line).into_command()).read_until("holds prod-*");
+    assert!(shown.contains("'prod-*' is no pattern here"), "{shown}");
+    Run::on(&server, line).finish().stdout("holds prod-*\n").expect_status(0);
+}
+
+#[test]
+fn status_says_that_slots_has_no_effect_without_an_exact_name() {
+    let server = Server::start();
+    for names in [&[][..], &["j*"]] {
+        let status = |slots| Run::on(&server, [&["status", "--slots", slots], names].concat()).finish();
+        status("2").stderr_contains("--slots has no effect").expect_status(0);
+    }
+    Run::on(&server, ["status", "--slots", "2", "j*", KEY])
+        .finish()
+        .stdout_contains("job:slot:2")
+        .expect_status(0);
 }

@@ -397,8 +397,8 @@ fn tick_records_are_compatible_with_the_first_releases_in_both_directions() {
     let members: Vec<&str> =
         current.split(',').map(|member| member.split(':').next().expect("a name")).collect();
     assert_eq!(
-        members[..6],
-        ["{\"tick\"", "\"phase\"", "\"steady\"", "\"command\"", "\"words\"", "\"holder\""],
+        members[..7],
+        ["{\"tick\"", "\"phase\"", "\"steady\"", "\"command\"", "\"words\"", "\"script\"", "\"holder\""],
         "{current}"
     );
     let (from, to) =

@@ -131,7 +131,10 @@ fn a_run_record_of_an_older_version_is_shown_and_then_replaced() {
             let last = &status_json(&server, KEY)["last_run"];
             let stored: Value = serde_json::from_str(value).expect("JSON");
             for (member, value) in stored.as_object().expect("an object") {
-                assert!(["since", "succeeded"].contains(&&**member) || last[member] == *value, "{member} of {last}");
+                assert!(
+                    ["since", "succeeded"].contains(&&**member) || last[member] == *value,
+                    "{member} of {last}"
+                );
             }
             sh(&server, &[], "exit 7").finish().expect_status(7);
             run_verb(&server, &["status", KEY]).stdout_contains("\texit 7, ").expect_status(1);

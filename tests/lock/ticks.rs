@@ -388,3 +388,37 @@ fn a_key_without_expiry_does_not_block_ticks_silently() {
     server.redis.send(&["SET", KEY, "foreign"]);
     sh(&server, &["-n", "--once-per", "1h"], "true").finish().stderr_contains("no expiry").expect_status(75);
 }
+
+/// As with `docker exec -t` or `ssh -tt` from a scheduler: no shell has started it, so nobody has typed it.
+#[test]
+fn once_per_applies_to_the_leader_of_a_terminals_session() {
+    let server = Server::start();
+    for _ in 0..3 {
+        let run = hourly_job(&server, &[], "echo ran >>runs").in_dir(server.dir());
+        assert!(Pty::spawn(run.into_command()).wait().success());
+    }
+    assert_eq!(fs::read_to_string(server.dir().join("runs")).expect("a run"), "ran\n");
+}
+
+#[test]
+fn jobs_of_one_interpreter_are_told_apart_by_their_scripts() {
+    let dir = JobDir::new();
+    dir.script("a.sh", "");
+    dir.script("b.sh", "");
+    for (first, same, other) in [
+        ("sh a.sh here", "sh -e ./a.sh there", "sh b.sh"),
+        ("timeout 1h bash -o pipefail a.sh", "timeout 2h bash a.sh", "timeout 1h bash -o pipefail b.sh"),
+        ("-c true;here=1", "-c true;there=1", "-c false"),
+    ] {
+        let server = Server::start();
+        let run = |job: &str| {
+            Run::on(&server, format!("--once-per 1h --key {KEY} {job}").split(' '))
+                .in_dir(dir.path())
+                .finish()
+        };
+        run(first).expect_status(0);
+        attribute_tick_to_another_host(&server);
+        run(same).expect_status(0);
+        run(other).stderr_contains("(another command)").expect_status(78);
+    }
+}

@@ -65,8 +65,11 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     let mut report = Report::default();
     if default_url {
         let hint = "name one with --url, REDLOCK_RUN_URL or the settings file";
-        let text = "no Redis is named: using the local one, which other hosts do not share";
-        report.say(Verdict::Warn, "address", text, hint);
+        let text = format!(
+            "no Redis is named{}: using the local one, which other hosts do not share",
+            config::remark_on_empty_url()
+        );
+        report.say(Verdict::Warn, "address", &text, hint);
     }
     // Treat all addresses of one cluster as a single node, as a run does.
     nodes.merge_clusters(&mut Never).expect("not interruptible");

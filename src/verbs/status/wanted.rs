@@ -8,6 +8,7 @@ use crate::exit_status::UserError;
 use crate::lease::{Key, SideKey};
 use crate::lock::{inspect, list};
 use crate::node::{Fault, Never, Nodes};
+use crate::stderr::say;
 use crate::verbs::slots::{self, Trust};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStrExt;
@@ -23,6 +24,9 @@ impl Wanted {
     pub(super) fn new(args: &StatusArgs) -> Result<Self, UserError> {
         let is_pattern =
             |name: &std::ffi::OsString| name.as_bytes().iter().any(|byte| matches!(byte, b'*' | b'?'));
+        if args.slots.is_some() && args.keys.iter().all(|name| name.as_bytes().contains(&b'*')) {
+            say("--slots has no effect here: it applies to locks that are named in full");
+        }
         if args.keys.is_empty() {
             return Ok(Self::Patterns(vec![b"*".to_vec()], None));
         }

@@ -1,0 +1,55 @@
+//! What an unknown option may have meant. No guess is better than a far one.
+
+use super::is_verb;
+use clap::Command;
+use std::ffi::OsString;
+
+pub(super) const NAMES_A_HOST: &str = "did you mean --url HOST:PORT?";
+
+/// The hint for `option`, which the line `words` does not know.
+pub(super) fn hint(option: &str, words: &[OsString]) -> String {
+    let all = super::command();
+    let verb = words.first().filter(|word| is_verb(word)).and_then(|verb| all.find_subcommand(verb));
+    let value = words.iter().skip_while(|word| *word != option).nth(1).and_then(|word| word.to_str());
+    let is_attached = words.iter().all(|word| word != option);
+    let known = match (option, value.filter(|value| !value.starts_with('-'))) {
+        // The options of redis-cli.
+        ("--host" | "--port" | "--socket", _) => Some(NAMES_A_HOST),
+        ("-p", Some(port)) if port.parse::<u16>().is_ok() => Some(NAMES_A_HOST),
+        ("-s", Some(path)) if path.contains('/') => Some("did you mean --url PATH?"),
+        ("--pass" | "--password" | "--askpass", _) => Some("did you mean --password-file FILE?"),
+        ("-a", value) if value.is_some() || is_attached => Some("did you mean --password-file FILE?"),
+        ("--tls", _) => Some("did you mean --url rediss://HOST:PORT?"),
+        ("--limit" | "--time-limit" | "--max-time" | "--max-runtime" | "--run-timeout", _)
+            if verb.is_none() =>
+        {
+            Some("to limit how long the command runs: -- timeout 2h COMMAND")
+        }
+        _ => None,
+    };
+    let name = option.strip_prefix("--");
+    let help = || {
+        format!("redlock-run {}--help", verb.map(|verb| format!("{} ", verb.get_name())).unwrap_or_default())
+    };
+    known
+        .map(str::to_owned)
+        .or_else(|| misspelt(name?, verb.unwrap_or(&all)))
+        .or_else(|| of_another(name?, verb, &all))
+        .unwrap_or_else(help)
+}
+
+/// Suggests the option of `command` that begins with `name`, or differs from it by one slip for every four letters.
+fn misspelt(name: &str, command: &Command) -> Option<String> {
+    let slips = |long: &str| strsim::damerau_levenshtein(name, long);
+    let is_near =
+        |long: &&str| name.len() > 2 && long.starts_with(name) || slips(long) <= (name.len() / 4).clamp(1, 2);
+    let longs = command.get_arguments().filter_map(clap::Arg::get_long).chain(["help"]);
+    longs.filter(is_near).min_by_key(|long| slips(long)).map(|long| format!("did you mean --{long}?"))
+}
+
+/// Names who has the option: a run, or a verb.
+fn of_another(name: &str, verb: Option<&Command>, all: &Command) -> Option<String> {
+    let has_it = |command: &&Command| command.get_arguments().any(|option| option.get_long() == Some(name));
+    let owner = if has_it(&all) { "a run" } else { all.get_subcommands().find(has_it)?.get_name() };
+    Some(format!("--{name} is an option of {owner}, not of {}", verb.map_or("a run", Command::get_name)))
+}
