@@ -96,6 +96,11 @@ impl Holder {
         serde_json::from_slice::<Value>(value).ok().map(|value| value.holder)
     }
 
+    /// What tells this run from every other one.
+    pub fn run(&self) -> (&str, u32, &str) {
+        (&self.user_at_host, self.pid, &self.since)
+    }
+
     pub fn host(&self) -> &str {
         self.user_at_host.rsplit_once('@').map_or("", |(_, host)| host)
     }

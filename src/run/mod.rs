@@ -195,8 +195,10 @@ fn records(config: &RunConfig, held: &Held, lock: &LockState, end: End) -> Optio
     });
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let ended = u64::try_from(now.as_millis()).unwrap_or_default();
+    let cause = outcome::cause(end, lock);
+    let for_tick = cause.is_some() && config.options.period().is_some();
     let record =
-        Record { fencing: held.fencing.unwrap_or_default(), ended, end: how, holder, succeeded: None };
+        Record { for_tick, cause, ..Record::new(held.fencing.unwrap_or_default(), ended, how, holder) };
     Some(RunRecords { record: Some(record), tick_record })
 }
 

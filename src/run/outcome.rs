@@ -3,7 +3,7 @@
 use super::state::{LockState, Standing, Stop};
 use crate::child::{End, EndReason, JobStatus, signal_name};
 use crate::exit_status::{Ending, ExitStatus, NOT_NOW};
-use crate::lease::RunEnd;
+use crate::lease::{Cause, RunEnd};
 use crate::lock::Released;
 use crate::messages::not_executed;
 
@@ -46,6 +46,15 @@ pub(super) fn recorded_end(end: End, lock: &LockState) -> RunEnd {
         (_, EndReason::ExecFailed(errno), _) => RunEnd::Status(not_executed(errno) as u8),
         (_, EndReason::NoGuard | EndReason::ForkFailed(_), _) => RunEnd::Status(ExitStatus::System as u8),
         _ => RunEnd::Lost(true),
+    }
+}
+
+/// Why the job was ended, if somebody asked for that. A stop comes first, as it does for the tick.
+pub(super) fn cause(end: End, lock: &LockState) -> Option<Cause> {
+    if lock.stop == Stop::Signalled {
+        Some(Cause::Stop)
+    } else {
+        end.wrapper_signalled.then_some(Cause::Signal)
     }
 }
 

@@ -51,16 +51,31 @@ fn a_lock_found_lost_at_release_is_recorded_as_lost() {
     assert_eq!(history(&server).len(), 2, "{:?}", history(&server));
 }
 
-#[test]
-fn the_history_is_limited_to_4096_bytes() {
-    let server = Server::start();
-    let note = "n".repeat(200);
-    for status in 0..15 {
-        sh(&server, &["--note", &note], &format!("exit {status}")).finish().expect_status(status);
+/// Runs jobs with these statuses, and returns the statuses that are kept, the newest first.
+fn kept_after(server: &Server, note: &str, statuses: impl IntoIterator<Item = i32>) -> Vec<i64> {
+    for status in statuses {
+        sh(server, &["--note", note], &format!("exit {status}")).finish().expect_status(status);
     }
-    assert_eq!(server.redis.get("job:runs").expect("records").len(), 4096);
-    let statuses: Vec<_> = history(&server).iter().filter_map(|run| run["status"].as_i64()).collect();
-    assert!(statuses.len() > 6 && statuses.starts_with(&[14, 13, 12, 11]), "{statuses:?}");
+    history(server).iter().filter_map(|run| run["status"].as_i64()).collect()
+}
+
+#[test]
+fn a_full_history_drops_the_oldest_success_first_but_none_of_the_ten_newest_runs() {
+    let server = Server::start();
+    let (note, size) = ("n".repeat(200), || server.redis.get("job:runs").expect("records").len());
+    let kept = kept_after(&server, &note, [3].into_iter().chain([0; 30]));
+    assert!(kept.len() < 31 && kept.ends_with(&[0, 0, 3]), "{kept:?}");
+    assert!((7400..=8192).contains(&size()), "{}", size());
+    let kept = kept_after(&server, &note, (10..40).chain([0, 0]));
+    assert!(kept.starts_with(&[0, 0, 39, 38]) && !kept[2..].contains(&0) && !kept.contains(&3), "{kept:?}");
+    assert!((7400..=8192).contains(&size()), "{}", size());
+}
+
+#[test]
+fn the_ten_newest_runs_are_kept_however_long_they_are() {
+    let server = Server::start();
+    let kept = kept_after(&server, &"𝄞".repeat(200), [1, 2].into_iter().chain([0; 9]));
+    assert_eq!(kept, [0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
 }
 
 /// Older versions write only `KEY:last`, without the time of the last success.

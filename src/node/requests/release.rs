@@ -1,6 +1,6 @@
 //! Giving a lock back, and the records that are stored with that.
 
-use super::script::{KeyNames, RECORDS, RELEASE, STORE, call, json};
+use super::script::{HISTORY, KeyNames, RECORDS, RELEASE, STORE, call, json};
 use super::{Request, TO_HOLD, text};
 use crate::duration::millis;
 use crate::lease::{
@@ -27,7 +27,8 @@ impl Request for Release<'_> {
         if self.records.is_some() {
             wanted.extend([SideKey::Last, SideKey::Tick, SideKey::Fence, SideKey::Runs]);
         }
-        let mut cmd = call(&[STORE, RECORDS, RELEASE], self.key, &self.token.to_string(), &wanted, names);
+        let mut cmd =
+            call(&[STORE, HISTORY, RECORDS, RELEASE], self.key, &self.token.to_string(), &wanted, names);
         if let Some(records) = self.records {
             cmd.arg(records.record.as_ref().map_or_else(|| "killed".to_owned(), json));
             cmd.arg(records.tick_at(index).unwrap_or_default());

@@ -73,6 +73,7 @@ parts! {
     CONDITIONS = "conditions",
     EXTEND = "extend",
     FORCE = "force",
+    HISTORY = "history",
     INSPECT = "inspect",
     LEASE = "lease",
     PASS_ON = "pass_on",

@@ -1,16 +1,6 @@
 -- The records of runs, at K:last and K:runs. Precedes release.lua.
 
--- How many bytes of K:runs are kept.
-local HISTORY = 4096
-
--- Returns the records at K:last or K:runs: '' if the key is absent, nil if it holds another application's data.
-local function records(name)
-  if not name then return nil end
-  local kind, text = read(name, HISTORY - 1)
-  return (kind == 'none' or text:find('^{"fencing":')) and text or nil
-end
-
--- Stores the record at K:last and prepends it to K:runs, which has one record per line. Adds the time of the last
+-- Stores the record at K:last, and at the head of K:runs in place of the start of its run. Adds the time of the last
 -- success to the record of a failed run.
 local function remember(record)
   local last, runs = records(at.l), records(at.r)
@@ -23,9 +13,13 @@ local function remember(record)
     -- Replace this run's record: the request is a retry, or a correction after the lock was found lost.
     before = before:sub(1, own - 1) .. before:sub((before:find('\n', own, true) or #before) + 1)
   end
-  if not record:find('"status":0,', 1, true) then
+  local start = start_of(record)
+  if before:find(start, 1, true) then
+    before = before:gsub('[^\n]+\n?', function(line) return line:find(start, 1, true) and '' end)
+  end
+  if not record:find(SUCCESS) then
     for line in before:gmatch('[^\n]+') do
-      local succeeded = line:match('"ended":(%d+),"status":0,') or line:match(',"succeeded":(%d+)')
+      local succeeded = line:match(SUCCESS) or line:match(',"succeeded":(%d+)')
       if succeeded then
         record = record:sub(1, -2) .. ',"succeeded":' .. succeeded .. '}'
         break
@@ -33,7 +27,7 @@ local function remember(record)
     end
   end
   if last and tonumber(last:match('%d+') or 0) <= tonumber(fencing) then redis.call('SET', at.l, record, 'PX', RECORD_LIFE) end
-  if runs then redis.call('SET', at.r, (record .. '\n' .. before):sub(1, HISTORY), 'PX', RECORD_LIFE) end
+  if runs then store_history(record .. '\n' .. before) end
 end
 
 -- Builds the record of a run whose redlock-run was killed, from the lock's value. That describes the outermost run, so

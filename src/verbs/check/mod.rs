@@ -217,7 +217,7 @@ fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(
             answer => drop(answer?),
         }
         let fencing = fencing.unwrap_or_default();
-        let record = Some(Record { fencing, ended: 0, end: RunEnd::Status(0), holder, succeeded: None });
+        let record = Some(Record::new(fencing, 0, RunEnd::Status(0), holder));
         let tick_record = Some(FinishedTick { command: Fingerprint::default(), ticks: vec![tick], period });
         let records = RunRecords { record, tick_record };
         ask(nodes, index, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
