@@ -6,6 +6,8 @@ compile_error!("redlock-run can be built for Linux only: it needs that kernel to
 
 #[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
-extern "C" fn main(_argc: i32, _argv: *const *const std::ffi::c_char) -> i32 {
+extern "C" fn main(argc: i32, argv: *mut *mut std::ffi::c_char) -> i32 {
+    // SAFETY: the C library has passed them.
+    unsafe { redlock_run::child::note_arguments(argc, argv) };
     redlock_run::main()
 }

@@ -1,10 +1,15 @@
 //! Passes on the signals that the wrapper gets while there is a job, so that each reaches the job once.
+//!
+//! A signal that the caller ignores is passed on too: the job may have set a handler, and otherwise the kernel drops it.
+//! It is no request to end or to stop.
 
+use super::inherited::was_ignored;
 use super::launch::{Group, Plan};
 use super::process::{self, Process};
 use super::signals::{Arrived, asks_to_end, is_stop};
 use super::sys;
 use super::terminal::{Terminal, group_is_orphaned};
+use crate::clock::BootTime;
 use nix::unistd::{Pid, getpgrp, getsid};
 
 pub(super) struct Forwarder {
@@ -35,7 +40,7 @@ impl Forwarder {
             self.waiting.append(&mut arrived);
         }
         let Some(leader) = leader else {
-            return arrived.iter().map(|arrived| arrived.signal).filter(|it| asks_to_end(*it)).collect();
+            return arrived.iter().map(|arrived| arrived.signal).filter(|it| is_request(*it)).collect();
         };
         let waiting = std::mem::take(&mut self.waiting).into_iter().map(|arrived| (arrived, true));
         let all = waiting.chain(arrived.into_iter().map(|arrived| (arrived, false)));
@@ -57,12 +62,19 @@ impl Forwarder {
         };
         // The guard has left the session, so a group that the job creates is orphaned, and would ignore ^Z.
         let is_ctrl_z = (signal, arrived.sender) == (libc::SIGTSTP, None) && self.plan.group == Group::Shared;
-        if is_ctrl_z && self.plan.has_own_group(leader) && !group_is_orphaned(getpgrp()) {
+        if is_ctrl_z
+            && self.plan.has_own_group(leader)
+            && !group_is_orphaned(getpgrp())
+            && !was_ignored(signal)
+        {
             sys::send(-leader, libc::SIGSTOP);
         } else if passes {
-            self.send(signal, leader);
+            match arrived.value.filter(|_| !asks_to_end(signal) && !is_stop(signal)) {
+                Some(value) => sys::send_value(leader, signal, value),
+                None => self.send(signal, leader),
+            }
         }
-        asks_to_end(signal)
+        is_request(signal)
     }
 
     pub(super) fn send(&mut self, signal: i32, leader: i32) {
@@ -74,10 +86,11 @@ impl Forwarder {
                 }
                 sys::send(leader, signal);
             }
-            // No shell could resume an orphaned group. Discard the signal, as the kernel would for an unwrapped command.
-            _ if is_stop(signal) && group_is_orphaned(getpgrp()) => {}
+            // No shell could resume an orphaned group. Discard the signal, as the kernel would for an unwrapped command
+            // that has no handler for it.
+            _ if is_stop(signal) && !process::catches(leader, signal) && group_is_orphaned(getpgrp()) => {}
             _ => {
-                if is_stop(signal) {
+                if is_stop(signal) && !group_is_orphaned(getpgrp()) {
                     self.expected_stops = vec![signal];
                     // If the job catches the signal, its handler may raise SIGSTOP instead.
                     self.expected_stops.extend(process::catches(leader, signal).then_some(libc::SIGSTOP));
@@ -85,11 +98,21 @@ impl Forwarder {
                 // A job that makes its group itself (setsid) may not have done so yet.
                 let _ = sys::send(-leader, signal) || sys::send(leader, signal);
                 // A stopped process acts on a signal only when it is continued.
-                if matches!(signal, libc::SIGTERM | libc::SIGINT | libc::SIGHUP) {
+                if matches!(signal, libc::SIGTERM | libc::SIGINT | libc::SIGHUP)
+                    && self.may_be_stopped(leader)
+                {
                     sys::send(-leader, libc::SIGCONT);
                 }
             }
         }
+    }
+
+    /// Whether a process of `group` is stopped or about to be. Does not search for so long that the lease's end is missed.
+    fn may_be_stopped(&self, group: i32) -> bool {
+        let is_stopped = |process: &Process| process.group == group && process.stopped;
+        let limit = if self.plan.policy.stops_on_loss { self.plan.shared.term_at() } else { BootTime::NEVER };
+        !self.expected_stops.is_empty()
+            || process::all_before(limit).is_none_or(|all| all.iter().any(is_stopped))
     }
 
     /// A job that signals the wrapper, or the whole group, does not want to get the signal back.
@@ -106,11 +129,18 @@ impl Forwarder {
     }
 }
 
+/// Whether `signal` may be a request to terminate.
+fn is_request(signal: i32) -> bool {
+    asks_to_end(signal) && !was_ignored(signal)
+}
+
 /// In a shared group: whether only the wrapper received this signal, so that it must be forwarded to the leader.
 fn is_for_the_leader_alone(arrived: Arrived, leader: i32, terminal: Option<&Terminal>) -> bool {
     match (arrived.signal, arrived.sender) {
         // On a hangup, the kernel sends SIGHUP only to the session leader.
         (libc::SIGHUP, None) => getsid(None) == Ok(Pid::this()),
+        // The caller has set a timer before its exec.
+        (libc::SIGALRM, None) => true,
         // All other signals of a terminal go to the whole group.
         (_, None) => false,
         // After a hangup, the shell sends SIGHUP to whole groups, so the job already has it.

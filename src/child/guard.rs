@@ -1,7 +1,8 @@
 //! The guard: the job's parent. It ends the job when the wrapper cannot.
 //!
 //! It is forked while the wrapper has one thread and waits for the first answer of Redis. It blocks all signals. It has a
-//! process group and a name of its own, so that `kill -9 -PGID` and `killall -9 redlock-run` do not kill it.
+//! process group, a name and a command line of its own, so that `kill -9 -PGID`, `killall -9 redlock-run` and
+//! `pkill -9 -f backup` do not kill it.
 //!
 //! When the wrapper is killed, the guard ends the job and then releases the lock, so that other runs need not wait for the
 //! end of the lease. The caller gives it a function for that ([`ReleaseLock`]): this module knows nothing of Redis.
@@ -27,6 +28,7 @@ use super::shared_state::{Hold, MustEnd, SharedState};
 use super::shutdown::Shutdown;
 use super::sys::{self, Alarm, PidFd};
 use super::terminal::group_is_orphaned;
+use super::title;
 use super::tree::OtherChildren;
 use crate::clock::BootTime;
 use crate::exit_status::ExitStatus;
@@ -88,12 +90,11 @@ impl Guard {
 /// Most runs are short, and guard, wrapper, job and Redis often share one CPU. So setup that can wait is done after the
 /// job has started, and skipped if the job has already ended.
 fn run(plan: Plan, wrapper: &ToWrapper, release_lock: ReleaseLock) -> ! {
-    // Block even the signals that the wrapper leaves unblocked. A real fault (SIGSEGV) still kills the guard.
-    let _ = SigSet::all().thread_set_mask();
     let wrapper_pid = getppid();
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
     let _ = prctl::set_child_subreaper(true);
     let _ = prctl::set_name(GUARD);
+    title::set(GUARD);
     let refused = |errno: Errno| -> ! {
         wrapper.send(Report::NotRun(EndReason::ForkFailed(errno as i32)));
         sys::exit_now(0)

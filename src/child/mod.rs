@@ -46,9 +46,11 @@
 //! | `tree`, `process` | the job's processes · single processes, as `/proc` shows them |
 //! | `signals` | signals that the wrapper gets |
 //! | `inherited` | signal and descriptor state inherited from the caller |
+//! | `descriptors`, `title` | lets go of the caller's descriptors · what ps(1) shows of the guard |
 //! | `sys` | system calls |
 //! | `environment`, `end` | what the job finds in its environment · how a job ended |
 
+mod descriptors;
 mod end;
 mod environment;
 mod forward;
@@ -66,6 +68,7 @@ mod start;
 mod supervise;
 mod sys;
 mod terminal;
+mod title;
 mod tree;
 
 pub use end::{End, EndReason, JobStatus};
@@ -77,3 +80,4 @@ pub use signals::{Arrived, Signals, signal_name, signal_number};
 pub use start::{Prepared, StartError};
 pub use supervise::{Job, JobEvent};
 pub use sys::{die_of, exit_now};
+pub use title::note_arguments;

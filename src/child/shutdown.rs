@@ -257,7 +257,9 @@ impl Shutdown {
             let mut left = self.left_in_group().unwrap_or_default();
             left.retain(|process| process.group == self.group());
             self.send_to_group(&left, signal);
-            self.send_to_group(&left, libc::SIGCONT);
+            if left.iter().any(|process| process.stopped) {
+                self.send_to_group(&left, libc::SIGCONT);
+            }
         }
         tell(Report::Ended(status));
     }

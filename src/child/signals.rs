@@ -7,29 +7,27 @@
 
 use super::inherited::was_ignored;
 use super::sys;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-
-/// These cannot be caught, or mean a fault of our own; the last two belong to the C library.
-const NEVER_CAUGHT: [i32; 8] =
-    [libc::SIGKILL, libc::SIGSTOP, libc::SIGSEGV, libc::SIGBUS, libc::SIGFPE, libc::SIGILL, 32, 33];
 
 pub struct Signals(SignalFd);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrived {
     pub signal: i32,
-    /// The process that sent it; `None`: the kernel (terminal, timer).
+    /// The process that sent it; `None`: the kernel (terminal, timer, a child's end).
     pub sender: Option<i32>,
+    /// What sigqueue(3) has sent along.
+    pub value: Option<usize>,
 }
 
 impl Signals {
-    /// Blocks all signals in this thread and those it will start, and receives them from now on. A signal that was ignored
-    /// when the process started stays ignored, here and in the job.
+    /// Blocks all signals in this thread and those it will start, and receives them from now on. A fault of our own
+    /// still kills this process: the kernel lets nobody block that SIGSEGV.
     pub fn install() -> io::Result<Self> {
-        let mask = sys::all_signals_but(&NEVER_CAUGHT);
+        let mask = SigSet::all();
         mask.thread_set_mask()?;
         Ok(Self(SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?))
     }
@@ -39,12 +37,13 @@ impl Signals {
     }
 
     fn take(&mut self) -> Option<Arrived> {
-        // The kernel queues a blocked signal even if it is ignored, so drop those here. SIGCHLD is always needed.
-        let is_wanted = |signal| signal == libc::SIGCHLD || !was_ignored(signal);
-        let mut queued = std::iter::from_fn(|| self.0.read_signal().ok().flatten());
-        let info = queued.find(|info| is_wanted(info.ssi_signo.cast_signed()))?;
-        let sender = if info.ssi_code == libc::SI_KERNEL { None } else { Some(info.ssi_pid.cast_signed()) };
-        Some(Arrived { signal: info.ssi_signo.cast_signed(), sender })
+        let info = self.0.read_signal().ok()??;
+        Some(Arrived {
+            signal: info.ssi_signo.cast_signed(),
+            // Only the kernel can use a positive code.
+            sender: (info.ssi_code <= 0).then_some(info.ssi_pid.cast_signed()),
+            value: usize::try_from(info.ssi_ptr).ok().filter(|_| info.ssi_code == libc::SI_QUEUE),
+        })
     }
 
     pub fn take_all(&mut self) -> Vec<Arrived> {
@@ -57,6 +56,8 @@ impl Signals {
         while let Some(arrived) = self.take() {
             match arrived.signal {
                 libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => {}
+                // The kernel queues a blocked signal even if it is ignored.
+                signal if was_ignored(signal) => {}
                 signal if is_stop(signal) => sys::stop_as(signal),
                 // SIGPIPE from our own write to a closed pipe.
                 _ if arrived.is_ours() => {}
@@ -68,6 +69,11 @@ impl Signals {
 }
 
 impl Arrived {
+    /// Whether it tells of a child of this process.
+    pub(super) fn is_about_a_child(self) -> bool {
+        (self.signal, self.sender) == (libc::SIGCHLD, None)
+    }
+
     /// Whether this process raised the signal itself, as with SIGPIPE from a failed write.
     pub(super) fn is_ours(self) -> bool {
         self.sender == Some(std::process::id().cast_signed())

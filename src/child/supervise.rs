@@ -4,6 +4,7 @@
 //! ends the job when the lease ends. If the guard is late, the wrapper kills the job; if the guard dies, the wrapper
 //! takes over its work. The loop neither talks to Redis nor prints: it returns a [`JobEvent`] to the caller.
 
+use super::descriptors;
 use super::end::{End, EndReason};
 use super::forward::Forwarder;
 use super::job_state::{JobState, Phase};
@@ -22,6 +23,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
+/// The wrapper keeps the caller's descriptors for this long, so that a short run does not pay for closing them.
+const SHORT_RUN: Duration = Duration::from_millis(50);
+
 pub struct Job {
     plan: Plan,
     parent: Parent,
@@ -33,6 +37,8 @@ pub struct Job {
     snapshot: Snapshot,
     /// We have not released [`Hold::Wrapper`] yet, so the job cannot exec.
     holds: bool,
+    /// When to let go of the caller's descriptors.
+    lets_go_at: BootTime,
     state: JobState,
     /// The last signal that may have been a request to terminate, and when it arrived.
     last_request: Option<(i32, BootTime)>,
@@ -72,6 +78,7 @@ impl Job {
             backstop: Backstop::default(),
             snapshot: Snapshot::default(),
             holds: plan.group == Group::Shared,
+            lets_go_at: BootTime::now() + SHORT_RUN,
             state: JobState::default(),
             last_request: None,
             event: None,
@@ -98,7 +105,7 @@ impl Job {
                 }
                 return JobEvent::Over(end);
             }
-            let next = next.min(self.check_deadline());
+            let next = next.min(self.check_deadline()).min(self.let_go_of_descriptors());
             let fds = [Some(event_fd), Some(signals.fd()), self.parent.channel().map(AsFd::as_fd)];
             if self.alarm.wait(next.min(until), fds) || BootTime::now() >= until {
                 return JobEvent::Woken;
@@ -149,6 +156,17 @@ impl Job {
         if let Parent::Guard(guard) = self.parent {
             sys::wait_for(guard.pid);
         }
+    }
+
+    /// The job, or the guard for it, has had its own copies since its fork. Returns when to call it again.
+    fn let_go_of_descriptors(&mut self) -> BootTime {
+        if BootTime::now() >= self.lets_go_at {
+            self.lets_go_at = BootTime::NEVER;
+            if self.terminal.as_mut().is_none_or(Terminal::keep_open) {
+                descriptors::let_go();
+            }
+        }
+        self.lets_go_at
     }
 
     /// Reads the guard's reports or, without a guard, runs the shutdown step itself. Returns when to call it again.
@@ -257,7 +275,7 @@ impl Job {
         if child_changed || starting {
             self.parent.look_after_children(leader);
         }
-        arrived.retain(|arrived| arrived.signal != libc::SIGCHLD);
+        arrived.retain(|arrived| !arrived.is_about_a_child());
         let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
         let not_in_group = starting || self.holds;
         let requests = self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());

@@ -30,6 +30,15 @@ pub(super) fn send(target: i32, signal: i32) -> bool {
     unsafe { libc::kill(target, signal) == 0 }
 }
 
+/// Sends `signal` with the value of sigqueue(3), which cannot address a group.
+pub(super) fn send_value(pid: i32, signal: i32, value: usize) {
+    assert!(pid > 1, "refusing to signal {pid}");
+    // SAFETY: the value is only copied.
+    unsafe {
+        libc::sigqueue(pid, signal, libc::sigval { sival_ptr: std::ptr::without_provenance_mut(value) })
+    };
+}
+
 /// Whether this user may signal the process `pid`, if there is one.
 pub(super) fn may_signal(pid: i32) -> bool {
     pid <= 1 || send(pid, 0) || Errno::last() != Errno::EPERM
@@ -222,6 +231,18 @@ pub(super) fn raise_descriptor_limit() {
 pub(super) fn is_closed(fd: i32) -> bool {
     // SAFETY: F_GETFD changes nothing.
     unsafe { libc::fcntl(fd, libc::F_GETFD) == -1 }
+}
+
+/// Whether `fd` is open and lacks close-on-exec, which each descriptor that this program opens has.
+pub(super) fn survives_exec(fd: i32) -> bool {
+    // SAFETY: F_GETFD changes nothing.
+    unsafe { libc::fcntl(fd, libc::F_GETFD) == 0 }
+}
+
+/// Closes a descriptor that no object owns, and gives its number to a copy of `other`.
+pub(super) fn replace_descriptor(fd: i32, other: &impl AsRawFd) {
+    // SAFETY: no Rust object owns it, and it stays open.
+    unsafe { libc::dup2(other.as_raw_fd(), fd) };
 }
 
 /// close(2) of a descriptor that no object owns.

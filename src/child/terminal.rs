@@ -22,6 +22,11 @@ impl Terminal {
         Some(Self { device, modes })
     }
 
+    /// Makes it independent of standard input, which is about to be replaced. Returns false if that fails.
+    pub(super) fn keep_open(&mut self) -> bool {
+        self.device.as_fd().try_clone_to_owned().map(|own| self.device = Box::new(own)).is_ok()
+    }
+
     /// Whether the terminal was hung up: its modem line or its other side is gone.
     pub(super) fn is_hung_up(&self) -> bool {
         tcgetattr(&self.device).is_err()

@@ -5,11 +5,15 @@ use super::values::decoded;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{Error, Read, Result};
+use std::os::fd::IntoRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf, absolute};
 
 /// A larger file must be the wrong one: even a system's CA bundle is only about 250 KB.
 const LONGEST: u64 = 16 * 1024 * 1024;
+
+/// The paths that name a descriptor of this process.
+const DESCRIPTORS: [&str; 3] = ["/dev/fd", "/dev/stdin", "/proc/self/fd"];
 
 /// File contents, keyed by the path as it was given.
 #[derive(Default)]
@@ -30,8 +34,13 @@ impl Files {
     /// Returns the contents in UTF-8, without a byte order mark. They are cached until [`Self::refresh`].
     pub(super) fn read(&mut self, name: &Path) -> Result<&[u8]> {
         if !self.0.contains_key(name) {
-            let file = absolute(name)?;
-            let (version, text) = read(&File::open(&file)?)?;
+            let mut file = absolute(name)?;
+            let opened = File::open(&file)?;
+            let (version, text) = read(&opened)?;
+            // A run lets go of the descriptors that it has inherited, so it needs one of its own to read this again.
+            if version.is_some() && DESCRIPTORS.iter().any(|place| file.starts_with(place)) {
+                file = format!("/proc/self/fd/{}", opened.into_raw_fd()).into();
+            }
             self.0.insert(name.to_owned(), Known { file, version, text });
         }
         Ok(&self.0[name].text)

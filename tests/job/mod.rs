@@ -1,5 +1,7 @@
 //! The command and its processes.
 
+/// What the job is sent, and what others see of its descriptors, beside a bare command.
+mod as_if_bare;
 /// Runs as the first process of a container.
 mod containers;
 /// The order in which the job, the lease and the run end.

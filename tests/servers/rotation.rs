@@ -70,6 +70,23 @@ fn a_holder_rereads_a_rotated_password_file() {
 }
 
 #[test]
+fn a_holder_rereads_a_password_file_that_it_got_as_a_descriptor() {
+    let (server, file) = server_with_password_file();
+    let line = "exec redlock-run -k job --ttl $1 --user runner --password-file /dev/fd/7 -c \"$2\" 7<\"$0\"";
+    let (run, gate) = start_job(&server, |script| {
+        let args = ["-c", line, file.to_str().expect("a path"), LEASE, script];
+        Run::of("sh", args).env("REDLOCK_RUN_URL", server.url())
+    });
+    let inherited = format!("/proc/{}/fd/7", run.pid());
+    wait_until("it has let go of descriptor 7", SOON, || {
+        fs::read_link(&inherited).is_ok_and(|to| to != file)
+    });
+    fs::write(&file, "second\n").expect("a file");
+    rotate(&server, "second");
+    assert_keeps_lock(&server, run, &gate);
+}
+
+#[test]
 fn holder_and_waiter_reread_a_rotated_password_from_the_settings_file() {
     let server = Server::start();
     rotate(&server, "first");

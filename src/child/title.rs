@@ -1,0 +1,32 @@
+//! The command line that ps(1) shows. The guard replaces the wrapper's, so that `pgrep -f` and `pkill -f` find a run once.
+
+use std::ffi::{CStr, c_char};
+use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering::Relaxed};
+
+static ARGV: AtomicPtr<*mut c_char> = AtomicPtr::new(std::ptr::null_mut());
+static ARGC: AtomicUsize = AtomicUsize::new(0);
+
+/// Records where the arguments are.
+///
+/// # Safety
+/// `count` and `arguments` must be those of C's `main`.
+pub unsafe fn note_arguments(count: i32, arguments: *mut *mut c_char) {
+    ARGC.store(count.try_into().unwrap_or(0), Relaxed);
+    ARGV.store(arguments, Relaxed);
+}
+
+/// Overwrites the arguments with `title`, or with as much of it as fits. Only for the guard, which has one thread and
+/// reads no arguments.
+pub(super) fn set(title: &CStr) {
+    let (arguments, mut title) = (ARGV.load(Relaxed), title.to_bytes().iter().copied());
+    for index in 0..ARGC.load(Relaxed) {
+        // SAFETY: the arguments of `main` are writable C strings, and the job's own are copies.
+        let word = unsafe {
+            let start = *arguments.add(index);
+            std::slice::from_raw_parts_mut(start.cast::<u8>(), CStr::from_ptr(start).count_bytes() + 1)
+        };
+        // The words lie end to end. The last byte stays 0, or the kernel would show the environment as well.
+        let room = word.len() - usize::from(index + 1 == ARGC.load(Relaxed));
+        word[..room].fill_with(|| title.next().unwrap_or(0));
+    }
+}
