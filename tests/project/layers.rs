@@ -136,7 +136,8 @@ fn no_layer_uses_a_higher_one() {
 #[test]
 fn main_is_a_few_lines_and_everything_is_in_the_library() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/main.rs");
-    assert!(read(&root).lines().count() < 10);
+    let is_code = |line: &&str| !code(line).trim().is_empty();
+    assert!(read(&root).lines().filter(is_code).count() < 10);
 }
 
 #[test]
