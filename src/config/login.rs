@@ -84,5 +84,5 @@ pub fn loose_password_file(args: &ServerArgs) -> Option<PathBuf> {
         settings.get("REDLOCK_RUN_PASSWORD").map(|_| settings::file().into())
     };
     let file = args.password_file.clone().or_else(settings)?;
-    (std::fs::metadata(&file).ok()?.permissions().mode() & 0o077 != 0).then_some(file)
+    (std::fs::metadata(&file).ok()?.permissions().mode() & 0o007 != 0).then_some(file)
 }

@@ -3,7 +3,9 @@
 use super::round::fault_of;
 use crate::clock::BootTime;
 use crate::lease::{Key, Occupant, Record, SideKey, Votes};
-use crate::node::{Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, KeyState, MEMBERS, Nodes, Scan};
+use crate::node::{
+    Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, KeyState, Nodes, Scan, cluster_of,
+};
 use std::collections::BTreeSet;
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
@@ -99,7 +101,7 @@ fn list_one(
     pattern: &[u8],
     interrupt: &mut dyn Interrupt,
 ) -> Result<Vec<Key>, Fault> {
-    let cluster = nodes.ask_one(index, MEMBERS, BootTime::NEVER, interrupt)?;
+    let cluster = cluster_of(nodes, index, BootTime::NEVER, interrupt)?;
     let masters = cluster.map(|cluster| cluster.masters()).unwrap_or_default();
     let mut locks = Vec::new();
     for master in 0..masters.len().max(1) {

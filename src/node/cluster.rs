@@ -2,24 +2,12 @@
 
 use super::address::Endpoint;
 use super::fault::Fault;
+use super::replicas::{Replica, Replicas, Standing};
 use redis::{ServerError, Value};
+use std::collections::HashMap;
 
 /// How many redirections a request follows.
 pub(super) const HOPS: u32 = 5;
-
-/// How many replicas a master has.
-///
-/// A lock counts when every replica that could be promoted has it. One without it could become the master at any moment,
-/// and grant the lock again.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Replicas {
-    /// How many must confirm a lock.
-    pub(super) needed: usize,
-    /// How many must confirm a lock while the Sentinels, which choose the next master, are unreachable.
-    pub(super) needed_cut_off: usize,
-    /// The total, including replicas that are down: they may be back by the next request.
-    pub(super) known: usize,
-}
 
 /// An error reply that sends us elsewhere. The server has not carried the request out.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,15 +41,26 @@ struct Member {
     id: String,
     /// An empty host stands for the server that was asked.
     endpoint: Endpoint,
+    /// Its `cluster-announce-hostname`.
+    name: Option<String>,
     /// As in `myself,master` or `slave,fail`.
     flags: Vec<String>,
     master_id: String,
     has_slots: bool,
 }
 
-/// A replica with one of these flags cannot be promoted. `fail` means that most masters agree. `fail?` is not listed:
-/// it is the view of one server, which may itself be cut off.
-const NOT_PROMOTED: [&str; 4] = ["fail", "noaddr", "handshake", "nofailover"];
+/// A replica with one of these flags is down. `fail` means that most masters agree. `fail?` is not listed: it is the view
+/// of one server, which may itself be cut off.
+const DOWN: [&str; 3] = ["fail", "noaddr", "handshake"];
+
+/// The ids of the replicas that have received no data yet, from the reply to `CLUSTER SHARDS`. None after an error
+/// reply, as before Redis 7.
+pub(super) fn replicas_without_data(shards: Value) -> Vec<String> {
+    let maps = |value| redis::from_redis_value::<Vec<HashMap<String, Value>>>(value).unwrap_or_default();
+    let servers = maps(shards).into_iter().filter_map(|mut shard| shard.remove("nodes")).flat_map(maps);
+    let empty = servers.filter(|server| server.get("replication-offset") == Some(&Value::Int(0)));
+    empty.filter_map(|mut server| redis::from_redis_value(server.remove("id")?).ok()).collect()
+}
 
 impl Cluster {
     /// Reads the answer to `CLUSTER NODES`.
@@ -97,9 +96,12 @@ impl Cluster {
     /// The replicas of the server that was asked.
     pub(super) fn replicas(&self) -> Replicas {
         let myself = self.0.iter().find(|one| one.is("myself")).map_or("", |one| &one.id);
-        let copies = || self.0.iter().filter(|one| one.master_id == myself);
-        let needed = copies().filter(|one| !NOT_PROMOTED.iter().any(|flag| one.is(flag))).count();
-        Replicas { needed, needed_cut_off: needed, known: copies().count() }
+        Replicas::new(self.0.iter().filter(|one| one.master_id == myself).map(Member::as_replica).collect())
+    }
+
+    /// The name that the server at `endpoint` announces.
+    pub(super) fn name_of(&self, endpoint: &Endpoint) -> Option<&str> {
+        self.0.iter().find(|one| one.endpoint == *endpoint)?.name.as_deref()
     }
 
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
@@ -116,10 +118,22 @@ impl Member {
         Some(Self {
             id: (*id).to_owned(),
             endpoint: Endpoint::Tcp(host.to_owned(), port.parse().ok()?),
+            name: address.split(',').nth(1).filter(|name| !name.is_empty()).map(ToOwned::to_owned),
             flags: flags.split(',').map(ToOwned::to_owned).collect(),
             master_id: (*master_id).to_owned(),
             has_slots: !slots.is_empty(),
         })
+    }
+
+    fn as_replica(&self) -> Replica {
+        let standing = if DOWN.iter().any(|flag| self.is(flag)) {
+            Standing::Down
+        } else if self.is("nofailover") {
+            Standing::Barred
+        } else {
+            Standing::Candidate
+        };
+        Replica { addresses: vec![self.endpoint.clone()], id: Some(self.id.clone()), standing }
     }
 
     fn is(&self, flag: &str) -> bool {
@@ -129,7 +143,7 @@ impl Member {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cluster, Redirection, Replicas};
+    use super::{Cluster, Redirection};
     use crate::node::address::Endpoint;
     use redis::{Parser, Value};
 
@@ -159,10 +173,11 @@ mod tests {
             f 10.0.0.6:1@2 slave b 0 0 1 connected\n\
             g :0@0 master,noaddr - 0 0 1 disconnected\n";
         let cluster = Cluster::read(&Value::BulkString(nodes.into())).unwrap();
-        assert_eq!(cluster.replicas(), Replicas { needed: 2, needed_cut_off: 2, known: 3 });
+        assert_eq!((cluster.replicas().needed(), cluster.replicas().all.len()), (2, 3));
         let at = |host: &str, port| Endpoint::Tcp(host.to_owned(), port);
         assert_eq!(cluster.masters(), [at("10.0.0.1", 1), at("10.0.0.2", 1)]);
         assert_eq!(cluster.weakest(), Some((&at("10.0.0.2", 1), 1)));
+        assert_eq!(cluster.name_of(&at("10.0.0.2", 1)), Some("host"));
         assert_eq!(cluster.endpoints()[2], at("::1", 3));
         assert_eq!(cluster.endpoints().len(), 6);
         // A server that has met no other does not know its own address.

@@ -14,6 +14,14 @@ pub(super) fn fault_of(error: &ServerError) -> Fault {
     let has_code = !error.code().contains(|c: char| c.is_ascii_lowercase()) || error.code().starts_with('@');
     let (code, details) =
         if has_code { whole.split_once(' ').unwrap_or((whole, "")) } else { ("ERR", whole) };
+    if details.contains("@user_script") && details.ends_with("ERR syntax error") {
+        // The only syntax of our scripts that a server may lack is `SET … KEEPTTL`.
+        return Fault::new(
+            FaultKind::Misconfigured,
+            "this server is too old for nested runs, several locks and stop",
+        )
+        .with_hint("they need Redis 6.0 or later");
+    }
     let code = code_of(code, details);
     let kind = classify(code, details);
     let text = match kind {
@@ -45,7 +53,9 @@ pub(super) fn is_full(error: &ServerError) -> bool {
 }
 
 /// With these codes, Redis says that it has not carried the command out.
-const CANNOT_SERVE: [&str; 11] = [
+const CANNOT_SERVE: [&str; 13] = [
+    "MOVED",
+    "ASK",
     "ERR",
     "LOADING",
     "READONLY",
@@ -81,7 +91,9 @@ fn classify(code: &str, details: &str) -> FaultKind {
     match (code, missing_right(details)) {
         ("NOAUTH" | "WRONGPASS" | "DENIED", _) => FaultKind::Denied(Denied::Login),
         ("WRONGTYPE", _) => FaultKind::NotALock,
-        ("MOVED" | "ASK" | "CROSSSLOT", _) => FaultKind::Misconfigured,
+        // We follow redirections, so the servers send us in a circle. They will agree in a moment.
+        ("MOVED" | "ASK", _) => FaultKind::CannotServe,
+        ("CROSSSLOT", _) => FaultKind::Misconfigured,
         ("ERR", _) if says(&["DB index", "invalid DB"]) => FaultKind::Misconfigured,
         // In a script, a denial has the error code ERR.
         ("NOPERM" | "ERR", Some(right)) => FaultKind::Denied(right),
@@ -186,7 +198,7 @@ mod tests {
             ("NOPERM", "No permissions to access database", denied(Denied::Database)),
             ("NOPERM", "No permissions to access a key", denied(Denied::Key)),
             ("ERR", "DB index is out of range", Misconfigured),
-            ("MOVED", "1 h:1", Misconfigured),
+            ("MOVED", "1 h:1", CannotServe),
             ("WRONGTYPE", "", NotALock),
         ] {
             assert_eq!(classify(code, details), kind, "{code} {details}");

@@ -36,8 +36,12 @@ impl Node {
     }
 
     pub(super) fn ask<R: Request>(&mut self, request: &R, index: usize, round: u32, limit: BootTime) {
+        let mut bytes = request.pack(index, &self.names).get_packed_command();
+        let more = request.followed_by(index, &self.names);
+        more.iter().flatten().for_each(|command| command.write_packed_command(&mut bytes));
         let outgoing = Outgoing {
-            bytes: request.pack(index, &self.names).get_packed_command(),
+            bytes,
+            parts: more.map(|more| 1 + more.len()),
             round,
             extra: request.extra(),
             limit,
@@ -68,33 +72,31 @@ impl Node {
         request: &R,
         received: Result<RawAnswer, Fault>,
     ) -> Result<Answer<R::Reply>, Fault> {
-        let fault = match received {
+        let (fault, must_close) = match received {
             Ok(RawAnswer { reply: Value::ServerError(error), .. }) => {
                 let fault = error_reply::fault_of(&error);
-                if fault.kind == FaultKind::CannotServe {
-                    // It may be a demoted master: the next request looks the host's name up again.
-                    self.connection.close();
-                }
-                fault
+                let may_be_demoted = fault.kind == FaultKind::CannotServe;
+                (fault, may_be_demoted)
             }
-            Ok(RawAnswer { reply, sent_at, replicated, .. }) => {
-                if !replicated {
-                    // Another server may be the master by now: the next request asks the Sentinels.
-                    self.connection.close();
-                }
-                match request.read(reply) {
-                    Ok(reply) if !replicated && request.must_be_replicated(&reply) => Fault::unconfirmed(),
-                    Ok(reply) => {
-                        self.connection.current.last_success = Some(sent_at);
-                        return Ok(Answer { reply, sent_at });
+            Ok(RawAnswer { reply, sent_at, unconfirmed, .. }) => match (request.read(reply), unconfirmed) {
+                (Ok(reply), Some(fault)) if request.must_be_replicated(&reply) => (*fault, true),
+                (Ok(reply), unconfirmed) => {
+                    if unconfirmed.is_some() {
+                        self.connection.close();
                     }
-                    Err(fault) => fault,
+                    self.connection.current.last_success = Some(sent_at);
+                    return Ok(Answer { reply, sent_at });
                 }
-            }
-            Err(fault) => fault,
+                (Err(fault), unconfirmed) => (fault, unconfirmed.is_some()),
+            },
+            Err(fault) => (fault, false),
         };
         let (key, commands) = request.needs();
         let fault = explain(&self.connection, fault, key, commands);
+        if must_close {
+            // Another server may be the master by now: the next request looks the name up again, or asks the Sentinels.
+            self.connection.close();
+        }
         self.silence = (fault.kind == FaultKind::NoAnswer).then(|| (fault.clone(), BootTime::now()));
         Err(fault)
     }

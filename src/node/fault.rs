@@ -137,10 +137,9 @@ impl Fault {
         }
     }
 
-    /// The replicas have not confirmed the lock, so a failover could lose it.
-    pub(super) fn unconfirmed() -> Self {
-        let text = "a replica that may become the master has not confirmed the lock in time";
-        Self { maybe_done: true, ..Self::new(FaultKind::CannotServe, text) }
+    /// The server has carried a script out, but not with the result that Redis gives.
+    pub fn unlike_redis(step: &str) -> Self {
+        Self::new(FaultKind::NotRedis, format!("the server runs scripts unlike Redis: it did not {step}"))
     }
 
     /// The reply has a form that no Redis gives.

@@ -4,14 +4,15 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `sentinel` | finds a master |
+//! | `sentinel`, `topology` | finds a master and its replicas; finds the servers of a cluster |
 //! | `nodes` | one request to all nodes, and their answers |
 //! | `exchange` | one request to one node, and what its answer means |
 //! | `requests`, `scripts/` | the requests, and how each reply is read |
 //! | `rights` | hints after a refusal, and the command that grants missing rights |
 //! | `connection` | connects, logs in, sends and receives; never waits |
 //! | `error_reply`, `fault` | what Redis's errors mean; what has failed, and how to react |
-//! | `address`, `cluster`, `hash_slot` | URLs; redirections and replicas; names of side keys in a cluster |
+//! | `replicas` | which replicas must confirm a lock, and whether they have |
+//! | `address`, `cluster`, `hash_slot` | URLs; redirections and members; names of side keys in a cluster |
 //! | `interrupt` | waits, and what ends them early |
 //!
 //! The `redis` crate packs commands and parses replies; the sockets are ours. The crate's own connection has a timeout
@@ -28,9 +29,11 @@ mod fault;
 mod hash_slot;
 mod interrupt;
 mod nodes;
+mod replicas;
 mod requests;
 mod rights;
 mod sentinel;
+mod topology;
 
 pub use address::{Address, AddressError, Credentials, DEFAULT_PORT, Endpoint};
 pub use cluster::Cluster;
@@ -46,3 +49,4 @@ pub use requests::{
     YesNoRequest, delete_lock, erase, pass_on, put_back, request_stop, run_alone,
 };
 pub use sentinel::Sentinels;
+pub use topology::{TRY_WAIT, cluster_of};

@@ -116,12 +116,22 @@ impl Nodes {
 
     /// Whether a node has replicas, which must confirm the lock.
     pub fn have_replicas(&self) -> bool {
-        self.nodes.iter().any(|node| node.connection.location.replicas().known > 0)
+        self.nodes.iter().any(|node| !node.connection.location.replicas().all.is_empty())
     }
 
     /// Sends the next requests for the node at `index` to this server of its cluster.
     pub fn go_to(&mut self, index: usize, host: &str, port: u16) {
         self.nodes[index].connection.go_to(host, port, false);
+    }
+
+    /// Tells the node at `index` the servers of its cluster.
+    pub(super) fn learn(&mut self, index: usize, cluster: &Cluster) {
+        self.nodes[index].connection.location.cluster.clone_from(cluster);
+    }
+
+    /// Why a dead replica would stop all locks on the node at `index`, if it has Sentinels. Blocks while it asks them.
+    pub fn doubt_of_sentinels(&self, index: usize) -> Result<Option<String>, Fault> {
+        self.nodes[index].connection.current.access.find_master.as_ref().map_or(Ok(None), |it| it.doubt())
     }
 
     pub fn count(&self) -> usize {

@@ -14,7 +14,9 @@ const LOGIN_HINT: &str =
 
 /// Adds to a fault the node, the user, and what to do: for missing rights a command that can be pasted into redis-cli.
 pub(super) fn explain(node: &Connection, mut fault: Fault, key: &Key, commands: &[&str]) -> Fault {
-    fault.node = node.location.endpoint().to_string();
+    if fault.node.is_empty() {
+        fault.node = node.location.endpoint().to_string();
+    }
     let credentials = &node.current.access.credentials;
     let hint = match fault.kind {
         FaultKind::Denied(Denied::Login) if fault.text.contains("without any password configured") => {
@@ -56,19 +58,30 @@ fn user(node: &Connection) -> &str {
 pub(super) fn acl_line(node: &Connection, key: &Key, commands: &[&str]) -> String {
     let pattern = glob_escape(key.as_bytes());
     let mut words = vec!["ACL SETUSER".to_owned(), quote_word(user(node))];
-    if pattern.is_empty() {
-        words.push("~*".to_owned());
-    } else {
+    if !pattern.is_empty() {
         words.extend([format!("~{pattern}"), format!("~{pattern}:*")].map(|pattern| quote_word(&pattern)));
     }
     let location = &node.location;
     let select = (location.address.database != 0).then_some(&"select");
     let for_replicas: &[&str] = match location.in_cluster {
+        // A user who only lists locks need not wait for replicas.
+        _ if commands == ["scan"] => &[],
         _ if location.has_sentinels() => &["wait"],
         Some(true) => &["wait", "cluster"],
         _ => &[],
     };
-    words.extend(commands.iter().chain(select).chain(for_replicas).map(|command| format!("+{command}")));
+    let mut commands: Vec<_> =
+        commands.iter().filter(|one| !for_replicas.contains(one)).chain(select).collect();
+    commands.extend(for_replicas);
+    // All of `+cluster` would allow CLUSTER RESET.
+    let right = |command: &&str| {
+        if *command == "cluster" {
+            "+cluster|nodes +cluster|shards".to_owned()
+        } else {
+            format!("+{command}")
+        }
+    };
+    words.extend(commands.into_iter().map(right));
     words.join(" ")
 }
 

@@ -49,7 +49,11 @@ fn a_risky_setting_exits_1_with_a_hint() {
     fs::write(&file, "S3cret").expect("a file");
     server.redis.send(&["ACL", "SETUSER", "default", ">S3cret"]);
     let file = file.display().to_string();
-    check(&server, &["--password-file", &file]).stdout_contains("hint: chmod go-rwx ").expect_status(1);
+    check(&server, &["--password-file", &file])
+        .stdout_contains(&format!("&& chmod 640 {file}\n"))
+        .expect_status(1);
+    crate::support::job_dir::chmod(file.as_ref(), 0o640);
+    check(&server, &["--password-file", &file]).stdout_contains("ok ").expect_status(0);
 }
 
 #[test]
@@ -223,4 +227,32 @@ fn another_version_in_the_path_is_reported_with_a_note_on_cron() {
     let version = Run::without_url(["--version"]).finish().stdout_text();
     write_executable(&other, &format!("#!/bin/sh\necho {version}"), 0o755);
     check().any_output().expect_status(0);
+}
+
+#[test]
+fn a_cluster_user_who_cannot_wait_for_replicas_is_warned() {
+    if !has("a_cluster_user_who_cannot_wait_for_replicas_is_warned", "name its cluster port") {
+        return;
+    }
+    let cluster = Cluster::start(0);
+    for (rights, warns) in [("-wait", true), ("-cluster -info", true), ("-cluster +cluster|nodes", false)] {
+        cluster.send_to_all(&format!("ACL SETUSER jobs reset on >pw ~* +@all {rights}"));
+        let url = cluster.url(0).replace("//", "//jobs:pw@");
+        let outcome = Run::without_url(["check", KEY, "--url", &url]).finish();
+        let text = outcome.stdout_text();
+        outcome.check(text.contains("locks do not wait for replicas") == warns, rights);
+        outcome.check(text.contains("ACL SETUSER jobs +wait +cluster|nodes") == warns, "the line to paste");
+    }
+}
+
+/// Most of a condition's script runs only when it finds a record.
+#[test]
+fn each_condition_is_tried_twice() {
+    let server = healthy();
+    let proxy = Proxy::on_socket(&server);
+    check(&server, &["--url", proxy.url()]).stdout_contains("ok ").expect_status(0);
+    let sent = String::from_utf8_lossy(&proxy.seen().requests).into_owned();
+    for condition in ["once_per", "newest"] {
+        assert_eq!(sent.matches(&format!("\r\n{condition}\r\n")).count(), 2, "{condition}");
+    }
 }

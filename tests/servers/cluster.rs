@@ -101,13 +101,6 @@ fn acquire_and_release_retry_while_the_hash_slot_migrates() {
     assert!(!source.exists(KEY));
 }
 
-fn key_on_first_master(cluster: &Cluster) -> String {
-    (0..1000)
-        .map(|number| format!("job-{number}"))
-        .find(|key| cluster.initial_master_of(key) == 0)
-        .expect("a key")
-}
-
 /// Kills the first master and promotes its replica.
 fn fail_over_first_master(cluster: &mut Cluster) {
     cluster.servers[0].kill();
@@ -118,11 +111,11 @@ fn fail_over_first_master(cluster: &mut Cluster) {
 #[test]
 fn a_job_survives_the_failure_of_its_only_configured_server() {
     let mut cluster = Cluster::start(1);
-    let key = key_on_first_master(&cluster);
+    let key = cluster.key_on(0);
     let mut holder = run(&cluster, &key, &["--ttl", "10s"], SLEEPS).spawn();
     holder.job();
     fail_over_first_master(&mut cluster);
-    stays("the job keeps running", Duration::from_secs(12), || holder.status().is_none());
+    holder.keeps_running(Duration::from_secs(12));
     holder.signal(SIGTERM);
     holder.finish().any_output().expect_signal(SIGTERM);
     assert!(!cluster.servers[3].redis.exists(&key), "the lock must be released on the new master");
@@ -132,7 +125,7 @@ fn a_job_survives_the_failure_of_its_only_configured_server() {
 #[test]
 fn several_addresses_of_a_cluster_are_one_node_and_some_may_be_dead() {
     let mut cluster = Cluster::start(1);
-    let key = key_on_first_master(&cluster);
+    let key = cluster.key_on(0);
     let urls = (0..3).map(|index| cluster.url(index)).collect::<Vec<_>>().join(" ");
     let on = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls);
     for _ in 0..2 {
@@ -158,7 +151,7 @@ fn several_addresses_of_a_cluster_are_one_node_and_some_may_be_dead() {
 #[test]
 fn an_unresponsive_replica_is_noticed_when_the_key_has_a_hash_tag() {
     let cluster = Cluster::start(1);
-    let key = format!("{{{}}}", key_on_first_master(&cluster));
+    let key = format!("{{{}}}", cluster.key_on(0));
     // A new replica needs a moment for its first answer.
     run(&cluster, &key, &["-w", "20s"], "true").finish().expect_status(0);
     cluster.servers[3].pause();
@@ -170,7 +163,7 @@ fn an_unresponsive_replica_is_noticed_when_the_key_has_a_hash_tag() {
 fn a_job_outlives_its_master_if_a_replica_takes_over() {
     let mut cluster = Cluster::start(1);
     // The first master has the replica.
-    let key = key_on_first_master(&cluster);
+    let key = cluster.key_on(0);
     let known = cluster.url(1);
     let args = ["--ttl", "40s", "--key", &key, "--", "sh", "-c", SLEEPS];
     let mut holder = Run::without_url(args).env("REDLOCK_RUN_URL", known).spawn();
@@ -185,4 +178,29 @@ fn a_job_outlives_its_master_if_a_replica_takes_over() {
     });
     holder.signal(SIGTERM);
     holder.finish().any_output().expect_signal(SIGTERM);
+}
+
+#[test]
+fn a_run_waits_while_two_servers_send_it_to_each_other() {
+    let cluster = Cluster::start(0);
+    let (key, owner) = (cluster.key_on(0), &cluster.servers[0].redis);
+    let slot = owner.query::<u16>(&["CLUSTER", "KEYSLOT", &key]).to_string();
+    let assign_to = |index: usize| {
+        let id: String = cluster.servers[index].redis.query(&["CLUSTER", "MYID"]);
+        owner.send(&["CLUSTER", "SETSLOT", &slot, "NODE", &id]);
+    };
+    assign_to(1);
+    let mut waiter = run(&cluster, &key, &["-v", "-w", "30s"], "echo ran").spawn();
+    waiter.wait_for_stderr("MOVED");
+    assign_to(0);
+    waiter.finish().stdout("ran\n").any_output().expect_status(0);
+}
+
+#[test]
+fn a_message_names_the_server_that_has_failed() {
+    let mut cluster = Cluster::start(0);
+    let key = cluster.key_on(1);
+    cluster.servers[1].kill();
+    let expected = format!("cannot reach Redis at 127.0.0.1:{}:", cluster.servers[1].port());
+    run(&cluster, &key, &["-n"], "true").finish().stderr_contains(&expected).expect_status(69);
 }

@@ -16,6 +16,8 @@ mod proxies;
 mod redis_versions;
 /// Each state in which Redis refuses requests, in each phase of a run.
 mod refusals;
+/// Replicas that must confirm a lock, and those that need not.
+mod replicas;
 /// Error replies and malformed replies, from a fake server.
 mod replies;
 /// Passwords and certificates that are rotated during a run.

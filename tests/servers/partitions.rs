@@ -4,6 +4,7 @@
 //!
 //! `REDLOCK_DEFAULTS=1 REDLOCK_TRIALS=10` runs ten partitions at random times with Redis's default settings.
 
+use std::ops::Range;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use crate::support::jobs::KEY;
 use crate::support::network::{self, Network};
 use crate::support::rng::Rng;
 use crate::support::sentinels::{MASTER, Sentinel};
+use crate::support::server::has;
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Running, Server, in_parallel, trials, wait_until};
 
@@ -31,10 +33,12 @@ fn lease() -> Duration {
 /// A job that ends only when it is killed.
 const RUNS_FOREVER: &str = "while :; do sleep 0.05; done";
 
-/// Starts a Redis that the other hosts of the test network can reach.
+/// Starts a Redis that the other hosts of the test network can reach. Its user `blind` may not ask which replicas have
+/// confirmed.
 fn redis(options: &[&str]) -> Server {
     let reachable = ["--bind", "0.0.0.0", "--protected-mode", "no", "--port", "6379"];
-    Server::start_with(&[&reachable, options].concat())
+    let blind = ["--user", "blind", "on", ">pw", "~*", "+@all", "-info"];
+    Server::start_with(&[&reachable[..], &blind, options].concat())
 }
 
 /// Starts a run on the current host. Its job ignores TERM, and fails if another job is running.
@@ -82,19 +86,29 @@ fn assert_takeover(
     holder.finish().any_output().expect_status(79);
 }
 
-/// A master on the first host, a replica on each other one, and a Sentinel beside each.
+/// A master on the first host, replicas on the next ones, and Sentinels.
 struct SentinelNetwork {
     network: Network,
     servers: Vec<Server>,
     sentinels: Vec<Sentinel>,
+    /// The hosts of the Sentinels.
+    watchers: Range<usize>,
 }
 
 impl SentinelNetwork {
+    /// A server and a Sentinel on each host.
     fn start(hosts: usize) -> Self {
-        let network = Network::new(hosts);
+        Self::start_with(&vec![&[][..]; hosts - 1], 0..hosts)
+    }
+
+    /// `replicas` has the options of each.
+    fn start_with(replicas: &[&[&str]], watchers: Range<usize>) -> Self {
+        let network = Network::new(watchers.end);
         let mut servers = vec![network.on(0, || redis(&[]))];
         let replica_of = ["--replicaof", &network.address(0), "6379"];
-        servers.extend((1..hosts).map(|host| network.on(host, || redis(&replica_of))));
+        for (options, host) in replicas.iter().zip(1..) {
+            servers.push(network.on(host, || redis(&[&replica_of, *options].concat())));
+        }
         let timeouts = if uses_defaults() {
             String::new()
         } else {
@@ -102,26 +116,46 @@ impl SentinelNetwork {
                 "sentinel down-after-milliseconds {MASTER} 3000\nsentinel failover-timeout {MASTER} 6000\n"
             )
         };
-        let (master, majority) = (network.address(0), hosts / 2 + 1);
+        let (master, majority) = (network.address(0), watchers.len() / 2 + 1);
         let settings =
             format!("protected-mode no\nsentinel monitor {MASTER} {master} 6379 {majority}\n{timeouts}");
         let start = |host: usize| {
             let address = network.address(host);
             network.on(host, || Sentinel::start(servers[0].dir(), (&address, 26379), &settings, None))
         };
-        let sentinels: Vec<_> = (0..hosts).map(start).collect();
+        let sentinels: Vec<_> = watchers.clone().map(start).collect();
         wait_until("each Sentinel knows all replicas and Sentinels", Duration::from_secs(60), || {
-            (0..hosts).all(|host| network.on(host, || sentinels[host].knows(hosts - 1, hosts)))
+            let knows =
+                |(one, host): (&Sentinel, _)| network.on(host, || one.knows(replicas.len(), watchers.len()));
+            sentinels.iter().zip(watchers.clone()).all(knows)
         });
-        Self { network, servers, sentinels }
+        Self { network, servers, sentinels, watchers }
     }
 
     /// A run on one of the hosts.
     fn run(&self, host: usize, ttl: Duration, job: &str) -> Running {
-        let urls: Vec<_> = (0..self.servers.len()).map(|host| self.network.address(host)).collect();
-        let dir = self.servers[0].dir();
-        self.network.on(host, || run(ttl, &["--sentinel", MASTER], &urls.join(" "), dir, job))
+        self.run_as("", host, self.watchers.clone(), ttl, job)
     }
+
+    /// A run with this `login`, which names only the Sentinels on the hosts `named`.
+    fn run_as(&self, login: &str, host: usize, named: Range<usize>, ttl: Duration, job: &str) -> Running {
+        let urls: Vec<_> = named.map(|host| self.network.address(host)).collect();
+        let options = ["--sentinel", &format!("redis://{login}{MASTER}"), "-w", "10m"];
+        self.network.on(host, || run(ttl, &options, &urls.join(" "), self.servers[0].dir(), job))
+    }
+
+    /// Cuts `hosts` off while a job runs on the first host, and another waits on the last.
+    fn assert_takeover(&self, mut holder: Running, hosts: &[usize], trial: u32) {
+        holder.job();
+        let mut waiter = self.run(self.watchers.end - 1, lease(), "true");
+        wait_until("the run waits for the lock", SOON, || self.servers[0].redis.calls("blpop") > 0);
+        assert_takeover(&self.network, &self.servers, hosts, &mut holder, &mut waiter, trial);
+    }
+}
+
+/// Every second trial is made without the right to `INFO`.
+fn login(trial: u32) -> &'static str {
+    if trial % 2 == 1 { "blind:pw@" } else { "" }
 }
 
 /// Three masters and a replica of each, on hosts of their own.
@@ -140,11 +174,84 @@ fn jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master() {
     }
     in_parallel(trials(1), |trial| {
         let setup = SentinelNetwork::start(5);
-        let mut holder = setup.run(0, lease(), RUNS_FOREVER);
+        setup.assert_takeover(setup.run(0, lease(), RUNS_FOREVER), &[0, 1], trial);
+    });
+}
+
+/// That Sentinel still reaches the master, and takes both replicas for dead.
+#[test]
+fn jobs_do_not_overlap_when_the_only_named_sentinel_is_cut_off_too() {
+    if !network::possible("jobs_do_not_overlap_when_the_only_named_sentinel_is_cut_off_too") {
+        return;
+    }
+    in_parallel(trials(1), |trial| {
+        let setup = SentinelNetwork::start(3);
+        // The lease must outlast the five seconds after which a replica counts as silent.
+        let ttl = lease().max(Duration::from_secs(16));
+        setup.assert_takeover(setup.run_as(login(trial), 0, 0..1, ttl, RUNS_FOREVER), &[0], trial);
+    });
+}
+
+#[test]
+fn jobs_do_not_overlap_when_a_replica_with_priority_0_is_cut_off_too() {
+    if !network::possible("jobs_do_not_overlap_when_a_replica_with_priority_0_is_cut_off_too") {
+        return;
+    }
+    in_parallel(trials(2), |trial| {
+        let setup = SentinelNetwork::start_with(&[&["--replica-priority", "0"], &[]], 2..5);
+        let ttl = lease().max(Duration::from_secs(16));
+        setup.assert_takeover(setup.run_as(login(trial), 0, 2..5, ttl, RUNS_FOREVER), &[0, 1], trial);
+    });
+}
+
+#[test]
+fn jobs_do_not_overlap_when_an_unannounced_replica_takes_over() {
+    let test = "jobs_do_not_overlap_when_an_unannounced_replica_takes_over";
+    if !network::possible(test) || !has(test, "hide a replica") {
+        return;
+    }
+    in_parallel(trials(1), |trial| {
+        let setup = SentinelNetwork::start_with(&[&["--replica-announced", "no"]], 1..4);
+        wait_until("the Sentinels hide the replica", SOON, || {
+            setup.network.on(1, || setup.sentinels.iter().all(|one| one.replicas().is_empty()))
+        });
+        let ttl = lease().max(Duration::from_secs(16));
+        setup.assert_takeover(setup.run_as(login(trial), 0, 1..4, ttl, RUNS_FOREVER), &[0], trial);
+    });
+}
+
+/// The link of the replica that can take over is broken, and its copy of the lock expires.
+#[test]
+fn jobs_do_not_overlap_when_only_a_replica_without_failover_follows() {
+    if !network::possible("jobs_do_not_overlap_when_only_a_replica_without_failover_follows") {
+        return;
+    }
+    in_parallel(trials(2), |trial| {
+        let network = Network::new(6);
+        let cluster = start_cluster(&network);
+        let owner = cluster.initial_master_of(KEY);
+        let other = (owner + 1) % 3;
+        let (master, backup) = (&cluster.servers[owner].redis, &cluster.servers[other + 3].redis);
+        cluster.send_to_all("CONFIG SET cluster-migration-barrier 9");
+        backup.send(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"]);
+        backup.send(&["CONFIG", "SET", "masteruser", "blind"]);
+        backup.send(&["CONFIG", "SET", "masterauth", "pw"]);
+        backup.send(&["CLUSTER", "REPLICATE", &master.query::<String>(&["CLUSTER", "MYID"])]);
+        wait_until("both replicas follow", SOON, || {
+            master.query::<String>(&["CLUSTER", "NODES"]).contains("nofailover")
+                && master.query::<String>(&["INFO", "replication"]).matches("state=online").count() == 2
+        });
+        let run = |host: usize, job| {
+            let url = format!("redis://{}{}", login(trial), network.address(host));
+            network.on(host, || run(lease(), &["-w", "10m"], &url, cluster.servers[0].dir(), job))
+        };
+        let mut holder = run(owner, RUNS_FOREVER);
         holder.job();
-        let mut waiter = setup.run(2, lease(), "true");
-        wait_until("the run waits for the lock", SOON, || setup.servers[0].redis.calls("blpop") > 0);
-        assert_takeover(&setup.network, &setup.servers, &[0, 1], &mut holder, &mut waiter, trial);
+        master.send(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
+        master.send(&["CLIENT", "KILL", "TYPE", "replica", "USER", "default"]);
+        let mut waiter = run(other, "true");
+        sleep(lease() / 2);
+        assert_takeover(&network, &cluster.servers, &[owner, other + 3], &mut holder, &mut waiter, trial);
     });
 }
 

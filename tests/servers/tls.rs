@@ -4,8 +4,11 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use crate::support::certificates::Certificates;
-use crate::support::jobs::{KEY, assert_life_cycle, sh};
-use crate::support::wait::SOON;
+use crate::support::cluster::Cluster;
+use crate::support::dns::with_hosts;
+use crate::support::jobs::{KEY, SLEEPS, assert_life_cycle, sh};
+use crate::support::server::{free_port, has};
+use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Server, wait_until};
 
 #[test]
@@ -183,4 +186,91 @@ fn invalid_tls_files_and_options_exit_78_with_the_reason() {
     ] {
         run(url, options).stderr_contains(message).expect_status(78);
     }
+}
+
+#[test]
+fn a_failed_handshake_names_each_of_its_causes() {
+    let Some(files) = Certificates::make("a_failed_handshake_names_each_of_its_causes") else { return };
+    files.add("p521", "P-521", "subjectAltName=IP:127.0.0.1");
+    let cbc = ["--tls-protocols", "TLSv1.2", "--tls-ciphers", "ECDHE-RSA-AES128-SHA256"];
+    for (name, args) in [("p521", &[][..]), ("rsa", &cbc)] {
+        let (server, url) = files.server(name, args);
+        let outcome = sh(&server, &["--url", &url, "--cacert", &files.file("ca.crt")], "true").finish();
+        outcome.stderr_contains("no cipher or key type in common").stderr_contains("P-521").expect_status(77);
+    }
+}
+
+#[test]
+fn a_certificate_with_only_a_cn_gets_a_hint_that_works() {
+    let Some(files) = Certificates::make("a_certificate_with_only_a_cn_gets_a_hint_that_works") else {
+        return;
+    };
+    files.add("localhost", "P-256", "basicConstraints=CA:FALSE");
+    let (server, url) = files.server("localhost", &[]);
+    let run = |file| sh(&server, &["--url", &url, "--cacert", &files.file(file)], "echo ran").finish();
+    run("ca.crt").stderr_contains("hint: copy that certificate from the server").expect_status(77);
+    run("localhost.crt").stdout("ran\n").expect_status(0);
+}
+
+/// Three masters with TLS, each with the certificate and the options that `setup` gives for its number. Returns them
+/// with the port of the first.
+fn tls_cluster(files: &Certificates, setup: impl Fn(usize) -> (String, String)) -> (Cluster, String) {
+    let start = |number| {
+        let ((certificate, options), bus) = (setup(number), free_port().to_string());
+        let line = format!("--cluster-enabled yes --tls-cluster yes --cluster-port {bus} {options}");
+        let (server, url) = files.server(&certificate, &line.split_whitespace().collect::<Vec<_>>());
+        let port = url.rsplit(':').next().expect("a port").to_owned();
+        (server, ["127.0.0.1".to_owned(), port, bus])
+    };
+    let (servers, addresses): (Vec<_>, Vec<_>) = (0..3).map(start).unzip();
+    (Cluster::join(servers, &addresses), addresses[0][1].clone())
+}
+
+/// Runs a job on the second master, lists it, and has it outlive the first master, whose `url` is the only one given.
+fn assert_all_masters_are_trusted(files: &Certificates, mut cluster: Cluster, url: &str) {
+    cluster.send_to_all("CONFIG SET cluster-require-full-coverage no");
+    let on = |args: &[&str]| {
+        Run::without_url(args).env("REDLOCK_RUN_URL", url).env("REDLOCK_RUN_CACERT", files.file("ca.crt"))
+    };
+    let key = cluster.key_on(1);
+    let mut holder = on(&["--ttl", "4s", "--key", &key, "--", "sh", "-c", SLEEPS]).spawn();
+    holder.job();
+    on(&["status"]).finish().stdout_contains(&key).expect_status(0);
+    cluster.servers[0].kill();
+    cluster.servers[1].redis.send(&["CLIENT", "KILL", "TYPE", "normal"]);
+    stays("the job keeps running", Duration::from_secs(5), || holder.status().is_none());
+}
+
+#[test]
+fn the_servers_of_a_cluster_may_have_certificates_for_their_announced_names() {
+    let test = "the_servers_of_a_cluster_may_have_certificates_for_their_announced_names";
+    let Some(files) = Certificates::make(test).filter(|_| has(test, "announce its name")) else { return };
+    with_hosts(test, "127.0.0.1 node0.test node1.test node2.test\n", || {
+        let (cluster, port) = tls_cluster(&files, |number| {
+            let name = format!("node{number}.test");
+            files.add(&name, "P-256", &format!("subjectAltName=DNS:{name}"));
+            let options =
+                format!("--cluster-announce-hostname {name} --cluster-preferred-endpoint-type hostname");
+            (name, options)
+        });
+        wait_until("each server knows all names", SOON, || {
+            let known = |server: &Server| server.redis.query::<String>(&["CLUSTER", "NODES"]);
+            cluster.servers.iter().all(|server| known(server).matches(".test").count() == 3)
+        });
+        assert_all_masters_are_trusted(&files, cluster, &format!("rediss://node0.test:{port}"));
+    });
+}
+
+/// As Azure Managed Redis has it.
+#[test]
+fn the_servers_of_a_cluster_may_share_the_certificate_of_the_configured_name() {
+    let test = "the_servers_of_a_cluster_may_share_the_certificate_of_the_configured_name";
+    let Some(files) = Certificates::make(test).filter(|_| has(test, "name its cluster port")) else { return };
+    with_hosts(test, "127.0.0.1 redis.example other.example\n", || {
+        let (cluster, port) = tls_cluster(&files, |_| ("elsewhere".to_owned(), String::new()));
+        let other =
+            ["status", "--url", &format!("rediss://other.example:{port}"), "--cacert", &files.file("ca.crt")];
+        Run::without_url(other).finish().stderr_contains("is for redis.example").expect_status(77);
+        assert_all_masters_are_trusted(&files, cluster, &format!("rediss://redis.example:{port}"));
+    });
 }

@@ -56,6 +56,17 @@ impl Certificates {
         Some(Self(dir))
     }
 
+    /// Adds the certificate `name`, with a key on `curve` and this `extension`.
+    pub(crate) fn add(&self, name: &str, curve: &str, extension: &str) {
+        let script = r#"echo "$3" >"$1.ext" &&
+            openssl req -new -newkey ec -pkeyopt "ec_paramgen_curve:$2" -nodes -keyout "$1.key" -subj "/CN=$1" |
+            openssl x509 -req -CA ca.crt -CAkey ca.key -out "$1.crt" -days 30 -extfile "$1.ext""#;
+        let mut shell = Command::new("sh");
+        let output =
+            shell.args(["-c", script, "sh", name, curve, extension]).current_dir(self.0.path()).output();
+        assert!(output.expect("a shell").status.success(), "no certificate {name}");
+    }
+
     /// The path of a file, as in `ecdsa.crt`.
     pub(crate) fn file(&self, name: &str) -> String {
         Path::new(self.0.path()).join(name).display().to_string()

@@ -15,10 +15,6 @@ impl Cluster {
     /// Starts three masters and `replicas` replicas. Replica n replicates master n.
     pub(crate) fn start(replicas: usize) -> Self {
         let servers: Vec<Server> = (0..3 + replicas).map(|_| start()).collect();
-        let address = |server: &Server| {
-            let bus: String = server.redis.query::<Vec<String>>(&["CONFIG", "GET", "cluster-port"]).remove(1);
-            ["127.0.0.1".to_owned(), server.port().to_string(), bus]
-        };
         let addresses: Vec<_> = servers.iter().map(address).collect();
         Self::join(servers, &addresses)
     }
@@ -71,6 +67,28 @@ impl Cluster {
         });
     }
 
+    /// Adds a replica of the master at `index`, and does not wait for its sync.
+    pub(crate) fn add_replica(&self, index: usize) -> Server {
+        let (new, [host, port, bus]) = (start(), address(&self.servers[index]));
+        new.redis.send(&["CLUSTER", "MEET", &host, &port, &bus]);
+        let master: String = self.servers[index].redis.query(&["CLUSTER", "MYID"]);
+        wait_until("it follows its master", SOON, || {
+            new.redis.try_query::<String>(&["CLUSTER", "REPLICATE", &master]).is_ok()
+        });
+        new
+    }
+
+    /// Sends the words of `line` to each server.
+    pub(crate) fn send_to_all(&self, line: &str) {
+        self.servers.iter().for_each(|server| server.redis.send(&line.split(' ').collect::<Vec<_>>()));
+    }
+
+    /// A key of the master at `index`.
+    pub(crate) fn key_on(&self, index: usize) -> String {
+        let mut keys = (0..1000).map(|number| format!("job-{number}"));
+        keys.find(|key| self.initial_master_of(key) == index).expect("a key")
+    }
+
     /// The URL of one server. A client discovers the others from it.
     pub(crate) fn url(&self, server: usize) -> String {
         self.servers[server].tcp_url()
@@ -108,6 +126,12 @@ impl Cluster {
     }
 }
 
+/// The host, port and bus port of a server.
+fn address(server: &Server) -> [String; 3] {
+    let bus: String = server.redis.query::<Vec<String>>(&["CONFIG", "GET", "cluster-port"]).remove(1);
+    ["127.0.0.1".to_owned(), server.port().to_string(), bus]
+}
+
 fn start() -> Server {
     let bus = free_port().to_string();
     // Without `--cluster-port`, the bus port is the port plus 10,000. The node timeout is long enough for a
@@ -117,7 +141,7 @@ fn start() -> Server {
         &[
             &["--cluster-enabled", "yes", "--cluster-port", &bus],
             &failover[..],
-            &["--repl-diskless-sync-delay", "0"],
+            &["--repl-diskless-sync-delay", "0", "--cluster-migration-barrier", "9"],
         ]
         .concat(),
     )

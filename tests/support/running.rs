@@ -104,6 +104,15 @@ impl Running {
         });
     }
 
+    /// Asserts that the run does not exit for `length`.
+    #[track_caller]
+    pub(crate) fn keeps_running(&mut self, length: Duration) {
+        super::wait::stays("the run goes on", length, || {
+            assert!(self.status().is_none(), "{} has exited: {}", self.command_line, self.stderr_so_far());
+            true
+        });
+    }
+
     /// The exit status; `None` while the wrapper is running.
     pub(crate) fn status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("our child")

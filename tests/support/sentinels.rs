@@ -1,5 +1,6 @@
 //! A master, its replicas, and three Sentinels that watch them.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -22,7 +23,7 @@ pub(crate) const MASTER: &str = "mymaster";
 pub(crate) struct SentinelGroup {
     /// The initial master, then its replicas.
     pub(crate) servers: Vec<Server>,
-    sentinels: Vec<Sentinel>,
+    pub(crate) sentinels: Vec<Sentinel>,
     _dir: TempDir,
 }
 
@@ -51,6 +52,16 @@ impl Sentinel {
         Self { port, redis, child }
     }
 
+    /// The replicas that this Sentinel announces.
+    pub(crate) fn replicas(&self) -> Vec<HashMap<String, String>> {
+        self.redis.query(&["SENTINEL", "REPLICAS", MASTER])
+    }
+
+    /// Whether a replica has been silent for so long that this Sentinel would not promote it.
+    pub(crate) fn misses_a_replica(&self) -> bool {
+        self.replicas().iter().any(|one| one["last-ok-ping-reply"].parse().is_ok_and(|ms: u64| ms > 5000))
+    }
+
     /// Whether this Sentinel sees a healthy master and the given numbers of replicas and Sentinels.
     pub(crate) fn knows(&self, replicas: usize, sentinels: usize) -> bool {
         let seen = self.redis.try_query::<String>(&["INFO", "sentinel"]).unwrap_or_default();
@@ -61,13 +72,22 @@ impl Sentinel {
 impl SentinelGroup {
     /// Starts a master, `replicas` replicas and three Sentinels. `password` is that of the servers.
     pub(crate) fn start(replicas: usize, password: Option<&str>, sentinel_password: Option<&str>) -> Self {
+        Self::start_with(&vec![&[][..]; replicas], password, sentinel_password)
+    }
+
+    /// Like `start`, with the options of each replica.
+    pub(crate) fn start_with(
+        replicas: &[&[&str]],
+        password: Option<&str>,
+        sentinel_password: Option<&str>,
+    ) -> Self {
         let auth_args = password.map(|password| vec!["--requirepass", password, "--masterauth", password]);
         let args = auth_args.unwrap_or_default();
         let master = Server::start_on_port_with_password(&args, password);
         let port = master.port().to_string();
         let mut servers = vec![master];
-        for _ in 0..replicas {
-            let replica_args = [&args[..], &["--replicaof", "127.0.0.1", &port]].concat();
+        for options in replicas {
+            let replica_args = [&args[..], &["--replicaof", "127.0.0.1", &port], options].concat();
             servers.push(Server::start_on_port_with_password(&replica_args, password));
         }
         wait_until("the replicas are connected", SOON, || {
@@ -90,11 +110,11 @@ impl SentinelGroup {
             |_| Sentinel::start(dir.path(), ("127.0.0.1", free_port()), &settings, sentinel_password);
         let sentinels = (0..3).map(sentinel).collect();
         let watched = Self { servers, sentinels, _dir: dir };
-        watched.wait_until_ready(replicas);
+        watched.wait_until_ready(replicas.len());
         watched
     }
 
-    fn wait_until_ready(&self, replicas: usize) {
+    pub(crate) fn wait_until_ready(&self, replicas: usize) {
         wait_until("the Sentinels know all replicas and each other", Duration::from_secs(30), || {
             self.sentinels.iter().all(|sentinel| sentinel.knows(replicas, 3))
         });

@@ -15,7 +15,7 @@ pub struct Access {
     /// For an address that wants TLS.
     pub tls: Option<Tls>,
     /// For an address that is only the name of a master.
-    pub find_master: Option<FindMaster>,
+    pub find_master: Option<Arc<dyn FindMaster>>,
 }
 
 /// Reloads the passwords and certificates of all nodes before each new connection. Returns `None` on failure.

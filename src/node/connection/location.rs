@@ -1,17 +1,18 @@
 //! Tracks which server currently serves a node (the configured address, the target of a cluster redirection, or the
-//! master that Sentinels name), and how many of its replicas must confirm a lock.
+//! master that Sentinels name), and which of its replicas must confirm a lock.
 
 use crate::clock::BootTime;
 use crate::escape::escape;
 use crate::node::address::{Address, Endpoint};
-use crate::node::cluster::{Cluster, Replicas};
+use crate::node::cluster::Cluster;
 use crate::node::fault::Fault;
+use crate::node::replicas::{Acks, Replicas};
 use crate::nss;
 use crate::threads::spawn_quiet;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use redis::Value;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
@@ -32,16 +33,17 @@ pub(in crate::node) struct Location {
     lookup: Option<Lookup>,
     /// Whether the server belongs to a cluster; `None` if not known yet.
     pub(in crate::node) in_cluster: Option<bool>,
-    /// The servers of the cluster, as fallbacks for the configured address.
-    others: Vec<Endpoint>,
-    /// Which of `others` is in use, counted from 1; 0 means the configured address.
-    other: usize,
-    /// The replicas, and when they were counted.
-    replicas: Option<(Replicas, BootTime)>,
+    /// Its servers are fallbacks for the configured address.
+    pub(in crate::node) cluster: Cluster,
+    /// The fallback that is in use, and its number, counted from 1.
+    other: Option<(Endpoint, usize)>,
+    replicas: Replicas,
+    /// When the replicas were counted; `None` if they must be counted anew.
+    counted_at: Option<BootTime>,
 }
 
 impl Location {
-    pub(in crate::node) const fn new(address: Address) -> Self {
+    pub(in crate::node) fn new(address: Address) -> Self {
         Self {
             address,
             only: None,
@@ -49,25 +51,40 @@ impl Location {
             place: None,
             lookup: None,
             in_cluster: None,
-            others: Vec::new(),
-            other: 0,
-            replicas: None,
+            cluster: Cluster::default(),
+            other: None,
+            replicas: Replicas::default(),
+            counted_at: None,
         }
     }
 
     /// Where to connect.
     pub(in crate::node) fn endpoint(&self) -> &Endpoint {
-        let other = || self.others.get(self.other.checked_sub(1)?);
+        let other = || self.other.as_ref().map(|(endpoint, _)| endpoint);
         let moved = self.moved.as_ref().map(|(endpoint, _)| endpoint);
         moved.or_else(other).unwrap_or(&self.address.endpoint)
     }
 
-    /// The name that the server's certificate must have.
-    pub(in crate::node) fn host(&self) -> String {
-        match self.endpoint() {
+    /// With TLS, the name that the cluster announces for the server, unless the user has given its address.
+    pub(in crate::node) fn announced_name(&self) -> Option<&str> {
+        let is_ours = self.moved.is_none() && self.other.is_none();
+        self.cluster.name_of(self.endpoint()).filter(|_| self.address.tls && !is_ours)
+    }
+
+    /// The names of which the server's certificate must have one. The first is the one that we ask for. A cluster may
+    /// send us to IP addresses while all its servers have the certificate of the configured name.
+    pub(in crate::node) fn hosts(&self) -> Vec<String> {
+        let host = |endpoint: &Endpoint| match endpoint {
             Endpoint::Tcp(host, _) => host.clone(),
             _ => self.addresses().first().map(|address| address.ip().to_string()).unwrap_or_default(),
-        }
+        };
+        let announced = self.announced_name().map(ToOwned::to_owned);
+        let mut hosts: Vec<_> =
+            announced.into_iter().chain([self.endpoint(), &self.address.endpoint].map(host)).collect();
+        hosts.dedup();
+        // A handshake cannot ask for an IP address.
+        hosts.sort_by_key(|host| host.parse::<IpAddr>().is_ok());
+        hosts
     }
 
     pub(in crate::node) fn must_say_asking(&self) -> bool {
@@ -77,7 +94,7 @@ impl Location {
     /// Forgets any redirection after a connection was closed.
     pub(in crate::node) fn go_back(&mut self) {
         if !self.has_sentinels() {
-            self.replicas = None;
+            (self.replicas, self.counted_at) = (Replicas::default(), None);
         }
         if self.moved.take().is_some() {
             self.lookup = None;
@@ -97,8 +114,10 @@ impl Location {
 
     /// After a server has not answered: the next connection goes to another one of its cluster.
     pub(in crate::node) fn look_elsewhere(&mut self) {
-        if self.moved.is_none() && !self.others.is_empty() {
-            self.other = (self.other + 1) % (self.others.len() + 1);
+        let others = self.cluster.endpoints();
+        if self.moved.is_none() && (!others.is_empty() || self.other.is_some()) {
+            let tried = self.other.take().map_or(0, |(_, number)| number);
+            self.other = others.into_iter().nth(tried).map(|endpoint| (endpoint, tried + 1));
             self.lookup = None;
         }
     }
@@ -119,13 +138,16 @@ impl Location {
     /// pending request may set the lock's key.
     pub(in crate::node) fn find(
         &mut self,
-        find_master: Option<&FindMaster>,
+        find_master: Option<&Arc<dyn FindMaster>>,
         sets: bool,
     ) -> Result<Option<Vec<SocketAddr>>, Fault> {
         let lookup = match (self.lookup.take(), self.endpoint().clone(), find_master.cloned()) {
             (Some(lookup), _, _) => Ok(lookup),
-            (None, Endpoint::Tcp(host, port), _) => Lookup::start(move || resolve(&host, port)),
-            (None, Endpoint::Master(_), Some(find)) => Lookup::start(move || find()),
+            (None, Endpoint::Tcp(host, port), _) => {
+                let name = self.announced_name().map(ToOwned::to_owned);
+                Lookup::start(move || resolve_both(name.as_deref(), &host, port))
+            }
+            (None, Endpoint::Master(_), Some(finder)) => Lookup::start(move || finder.find()),
             (None, _, _) => return Ok(None),
         };
         let lookup = lookup.map_err(|error| Fault::disconnected(&error))?;
@@ -135,12 +157,12 @@ impl Location {
         };
         let place = match (found, self.place.take()) {
             (Err(fault), Some(before)) if self.has_sentinels() && fault.kind.is_temporary() && !sets => {
-                before.without_sentinels()
+                Place { replicas: before.replicas.without_sentinels(), ..before }
             }
             (found, _) => found?,
         };
         if self.has_sentinels() {
-            self.replicas = Some((place.replicas, BootTime::now()));
+            (self.replicas, self.counted_at) = (place.replicas.clone(), Some(BootTime::now()));
         }
         let addresses = self.only.map_or_else(|| place.addresses.clone(), |only| vec![only]);
         self.place = Some(place);
@@ -160,25 +182,28 @@ impl Location {
     /// confirmation by replicas.
     pub(in crate::node) fn update_cluster(&mut self, reply: &Value, now: BootTime) {
         let cluster = Cluster::read(reply).ok();
-        self.replicas = Some((cluster.as_ref().map(Cluster::replicas).unwrap_or_default(), now));
+        self.replicas = cluster.as_ref().map(Cluster::replicas).unwrap_or_default();
+        self.counted_at = Some(now);
         self.in_cluster = Some(cluster.is_some() || self.in_cluster == Some(true));
-        self.others = cluster.map(|cluster| cluster.endpoints()).unwrap_or_default();
+        self.cluster = cluster.unwrap_or_default();
     }
 
     /// Whether the replica count is stale, or excludes replicas that may have recovered.
     pub(in crate::node) fn must_count_replicas(&self, now: BootTime) -> bool {
-        self.replicas.is_none_or(|(replicas, counted_at)| {
-            replicas.needed < replicas.known || now.after(counted_at) > REPLICAS_STAY
-        })
+        self.counted_at.is_none_or(|at| self.replicas.has_exempt() || now.after(at) > REPLICAS_STAY)
     }
 
     /// Stops requiring confirmation by replicas, for a user who may not run `WAIT`.
     pub(in crate::node) fn do_without_replicas(&mut self, now: BootTime) {
-        self.replicas = Some((Replicas::default(), now));
+        (self.replicas, self.counted_at) = (Replicas::default(), Some(now));
     }
 
-    pub(in crate::node) fn replicas(&self) -> Replicas {
-        self.replicas.map(|(replicas, _)| replicas).unwrap_or_default()
+    pub(in crate::node) fn exempt_empty(&mut self, ids: &[String], acks: &Acks) {
+        self.replicas.exempt_empty(ids, acks);
+    }
+
+    pub(in crate::node) const fn replicas(&self) -> &Replicas {
+        &self.replicas
     }
 }
 
@@ -190,18 +215,13 @@ pub struct Place {
     pub(in crate::node) replicas: Replicas,
 }
 
-impl Place {
-    /// While the Sentinels are unreachable, a lock can still be renewed and released on the last known master: if all
-    /// replicas confirm the request, none has been promoted. At least one must confirm, since a replica that was down
-    /// may be back.
-    fn without_sentinels(self) -> Self {
-        let needed = self.replicas.needed_cut_off.max(self.replicas.known.min(1));
-        Self { replicas: Replicas { needed, ..self.replicas }, ..self }
-    }
-}
+/// Asks the Sentinels. Blocks, so the renewer thread must not call it directly.
+pub trait FindMaster: Send + Sync {
+    fn find(&self) -> Result<Place, Fault>;
 
-/// Asks the Sentinels for the master. Blocks, so the renewer thread must not call it directly.
-pub(in crate::node) type FindMaster = Arc<dyn Fn() -> Result<Place, Fault> + Send + Sync>;
+    /// Why a dead replica would stop all locks, if it would.
+    fn doubt(&self) -> Result<Option<String>, Fault>;
+}
 
 /// A look-up in a thread of its own: the system's resolver has no deadline, and cannot be interrupted.
 struct Lookup {
@@ -221,6 +241,16 @@ impl Lookup {
         })?;
         Ok(Self { done, found })
     }
+}
+
+/// The addresses of a server's announced name, if that resolves here, and then those of `host`.
+fn resolve_both(announced: Option<&str>, host: &str, port: u16) -> Result<Place, Fault> {
+    let mut place = resolve(host, port)?;
+    if let Some(Ok(named)) = announced.map(|name| resolve(name, port)) {
+        place.addresses.retain(|address| !named.addresses.contains(address));
+        place.addresses.splice(..0, named.addresses);
+    }
+    Ok(place)
 }
 
 /// Asks the system's resolver.

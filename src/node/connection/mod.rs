@@ -5,6 +5,7 @@
 //! selects the database before the request.
 
 mod access;
+mod confirm;
 mod connect;
 mod location;
 mod session;
@@ -18,8 +19,9 @@ pub(in crate::node) use session::RawAnswer;
 pub use tls::{OwnCertificate, Tls};
 
 use super::address::{Credentials, Endpoint};
-use super::fault::Fault;
+use super::fault::{Fault, FaultKind};
 use crate::clock::BootTime;
+use confirm::Confirming;
 use connect::Connecting;
 use location::Location;
 use nix::poll::PollFlags;
@@ -44,6 +46,8 @@ pub struct Timeouts {
 
 pub(super) struct Outgoing {
     pub(super) bytes: Vec<u8>,
+    /// If `bytes` has several commands: how many.
+    pub(super) parts: Option<usize>,
     pub(super) round: u32,
     /// How long the command may block in Redis; added to the timeout.
     pub(super) extra: Duration,
@@ -83,7 +87,7 @@ pub(super) struct Connection {
     outgoing: Option<Outgoing>,
     /// These releases were still waiting for the connection when a later request replaced them. They are sent before
     /// the next request.
-    unsent: Vec<Vec<u8>>,
+    unsent: Vec<Outgoing>,
     /// Abandoned connections whose pending requests may still set the key.
     given_up: Vec<Stream>,
     /// When the present step began, and when it times out.
@@ -145,6 +149,9 @@ impl Connection {
             } else if now >= self.step.1 {
                 self.give_up();
             }
+        } else if now >= self.step.1 {
+            // An earlier round has ended without this node.
+            self.state = State::Closed;
         }
         if outgoing.effect == Effect::Frees {
             // Send the release on the abandoned connections, where it cannot overtake the requests that may set the
@@ -163,15 +170,15 @@ impl Connection {
                     Err(error) => State::Failed(Fault::disconnected(&error)),
                 },
                 Endpoint::Tcp(host, port) => match host.parse::<IpAddr>() {
-                    Ok(ip) => self.connecting([SocketAddr::new(ip, *port).into()]),
-                    Err(_) => State::Naming,
+                    Ok(ip) if self.location.announced_name().is_none() => {
+                        self.connecting([SocketAddr::new(ip, *port).into()])
+                    }
+                    _ => State::Naming,
                 },
                 Endpoint::Master(_) => State::Naming,
             };
         }
-        if let Some(Outgoing { bytes, effect: Effect::Frees, .. }) = self.outgoing.replace(outgoing) {
-            self.unsent.push(bytes);
-        }
+        self.unsent.extend(self.outgoing.replace(outgoing).filter(|earlier| earlier.effect == Effect::Frees));
         self.connect(now);
         self.send(now);
     }
@@ -244,13 +251,21 @@ impl Connection {
         loop {
             self.connect(now);
             self.send(now);
-            match self.receive() {
-                Ok(Received::Step) => continue,
-                Ok(Received::RawAnswer(answer)) => return Some(Ok(answer)),
-                Ok(Received::Cluster(reply)) => self.location.update_cluster(&reply, now),
-                Ok(Received::MayNotWait(_)) if self.location.in_cluster == Some(true) => {
+            let answer = match self.receive() {
+                Ok(Received::Step) => None,
+                Ok(Received::RawAnswer(answer)) => Some(answer),
+                Ok(Received::Cluster(reply)) => {
+                    self.location.update_cluster(&reply, now);
+                    self.confirming(now)?.begin()
+                }
+                Ok(Received::Acks) => self.confirming(now)?.after_acks(),
+                Ok(Received::Shards(reply)) => self.confirming(now)?.after_shards(reply),
+                Ok(Received::MayNotWait(Fault { kind: FaultKind::Denied(_), .. }))
+                    if self.location.in_cluster == Some(true) =>
+                {
                     // The ACL recommended by earlier versions does not allow WAIT in a cluster.
                     self.location.do_without_replicas(now);
+                    self.confirming(now)?.begin()
                 }
                 Ok(Received::MayNotWait(fault)) => {
                     self.close();
@@ -258,55 +273,47 @@ impl Connection {
                 }
                 Ok(Received::Nothing) if now < self.waits_for().1 => return None,
                 Ok(Received::Nothing) => {
-                    let after = self.step.1.after(self.step.0);
-                    let (maybe_done, in_handshake) = match &self.state {
-                        State::Session(session) => {
-                            (session.may_have_asked(), session.stream.is_handshaking())
-                        }
-                        _ => (false, false),
-                    };
-                    self.leave_server();
+                    let fault = self.leave_server(self.timed_out());
                     self.give_up();
-                    let fault = if in_handshake { tls::no_answer(after) } else { Fault::timed_out(after) };
-                    return Some(Err(Fault { maybe_done, ..fault }));
+                    return Some(Err(fault));
                 }
                 Err(fault) => {
-                    self.leave_server();
+                    let fault = self.leave_server(fault);
                     self.close();
                     return Some(Err(fault));
                 }
-            }
-            if let Some(answer) = self.wait_for_replicas(now) {
+            };
+            if let Some(answer) = answer {
                 return Some(Ok(answer));
             }
         }
     }
 
+    fn timed_out(&self) -> Fault {
+        let after = self.step.1.after(self.step.0);
+        let State::Session(session) = &self.state else { return Fault::timed_out(after) };
+        let fault =
+            if session.stream.is_handshaking() { tls::no_answer(after) } else { Fault::timed_out(after) };
+        Fault { maybe_done: session.may_have_asked(), ..fault }
+    }
+
     /// After a failure, switches to another server of the cluster. Also stops subscribing if [`Pending::Listen`] got no
-    /// reply, since some proxies disconnect on unknown commands.
-    fn leave_server(&mut self) {
+    /// reply, since some proxies disconnect on unknown commands. Returns `fault` with the name of the server that failed.
+    fn leave_server(&mut self, fault: Fault) -> Fault {
+        let node = self.location.endpoint().to_string();
         self.location.look_elsewhere();
         self.wants_to_listen &=
             !matches!(&self.state, State::Session(session) if session.awaits(&Pending::Listen));
+        Fault { node, ..fault }
     }
 
     fn connecting(&self, targets: impl IntoIterator<Item = SockAddr>) -> State {
         State::Connecting(Connecting::new(targets, self.timeouts.command, self.step))
     }
 
-    /// Sends `WAIT` after a request that changes a lock. If no replica needs to confirm, returns the request's answer
-    /// instead.
-    fn wait_for_replicas(&mut self, now: BootTime) -> Option<RawAnswer> {
-        let needed = self.location.replicas().needed;
+    fn confirming(&mut self, now: BootTime) -> Option<Confirming<'_>> {
         let State::Session(session) = &mut self.state else { return None };
-        if needed == 0 {
-            return session.unconfirmed.take();
-        }
-        let timeout = (self.step.1.after(now) / 2).as_millis().max(1);
-        let timeout = u64::try_from(timeout).unwrap_or(u64::MAX);
-        session.ask_for(Pending::Replicas(needed), redis::cmd("WAIT").arg(needed).arg(timeout));
-        session.stream.flush();
-        None
+        Some(Confirming { session, location: &mut self.location, time_left: self.step.1.after(now) })
     }
 
     fn look_up(&mut self) {
@@ -332,7 +339,7 @@ impl Connection {
     fn open(&mut self, socket: Socket, now: BootTime) -> Result<Session, Fault> {
         let transport = match &self.current.access.tls {
             Some(tls) if self.location.address.tls => {
-                let stream = tls.on(socket, &self.location.host());
+                let stream = tls.on(socket, &self.location.hosts());
                 Transport::Tls(stream.map_err(|error| tls::fault_of(&error))?)
             }
             _ => Transport::Plain(socket),
@@ -360,8 +367,8 @@ impl Connection {
         if let Some(outgoing) = self.outgoing.as_ref().filter(must_wait) {
             self.step.1 = self.step.1.min(outgoing.limit);
         } else if let Some(outgoing) = self.outgoing.take() {
-            for release in self.unsent.drain(..) {
-                session.ask(&release, Pending::Request { round: NO_ROUND, sent_at: now, sets: false });
+            for Outgoing { bytes, parts, .. } in self.unsent.drain(..) {
+                session.ask(&bytes, Pending::Request { round: NO_ROUND, sent_at: now, sets: false, parts });
             }
             if self.location.must_say_asking() {
                 session.ask_for(Pending::Asking, &redis::cmd("ASKING"));
@@ -370,14 +377,15 @@ impl Connection {
                 session.listen();
             }
             let sets = outgoing.effect == Effect::Sets;
-            session.ask(&outgoing.bytes, Pending::Request { round: outgoing.round, sent_at: now, sets });
+            let Outgoing { round, parts, .. } = outgoing;
+            session.ask(&outgoing.bytes, Pending::Request { round, sent_at: now, sets, parts });
             self.step = (now, outgoing.limit.min(now + self.timeouts.command + outgoing.extra));
             if outgoing.effect != Effect::None {
                 let in_cluster = self.location.in_cluster.unwrap_or(outgoing.hides_cluster);
                 if in_cluster && self.location.must_count_replicas(now) {
                     session.ask_for(Pending::Cluster, redis::cmd("CLUSTER").arg("NODES"));
-                } else if self.location.replicas().needed > 0 {
-                    let _ = self.wait_for_replicas(now);
+                } else if self.location.replicas().needed() > 0 {
+                    self.confirming(now).and_then(Confirming::begin);
                     return;
                 }
             }

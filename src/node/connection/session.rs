@@ -4,6 +4,7 @@ use super::stream::{Stream, Transport};
 use crate::clock::BootTime;
 use crate::node::error_reply::{fault_of, is_full, refused};
 use crate::node::fault::{Denied, Fault};
+use crate::node::replicas::{Acks, Link};
 use redis::{Cmd, Value};
 use std::collections::VecDeque;
 
@@ -12,8 +13,8 @@ pub(in crate::node) struct RawAnswer {
     pub(in crate::node) reply: Value,
     /// Just before the request was sent.
     pub(in crate::node) sent_at: BootTime,
-    /// Every replica that could become the master has carried the request out too.
-    pub(in crate::node) replicated: bool,
+    /// Set unless every replica that could become the master has carried the request out too.
+    pub(in crate::node) unconfirmed: Option<Box<Fault>>,
 }
 
 /// A command that was sent and has no reply yet.
@@ -30,11 +31,17 @@ pub(super) enum Pending {
         sent_at: BootTime,
         /// It may set the lock's key.
         sets: bool,
+        /// If it consists of several commands: how many. Its reply is then the array of theirs.
+        parts: Option<usize>,
     },
     /// After a request: asks a server of a cluster for its replicas.
     Cluster,
     /// `WAIT` for this many replicas to confirm the preceding request.
     Replicas(usize),
+    /// `INFO replication`, after `WAIT`: which replicas have confirmed.
+    Links,
+    /// `CLUSTER SHARDS`: which replicas have no data yet.
+    Shards,
 }
 
 /// An open connection.
@@ -47,6 +54,12 @@ pub(super) struct Session {
     pub(super) unconfirmed: Option<RawAnswer>,
     /// We have subscribed to change notifications, and the server has not refused.
     pub(super) listens: bool,
+    /// The last replies to [`Pending::Replicas`] and [`Pending::Links`].
+    pub(super) acks: Acks,
+    /// The server has not refused [`Pending::Links`].
+    pub(super) tells_links: bool,
+    /// The replies so far to a request of several commands.
+    parts: Vec<Value>,
 }
 
 pub(super) enum Received {
@@ -55,7 +68,11 @@ pub(super) enum Received {
     Step,
     /// The reply to [`Pending::Cluster`]. The answer to the request is in [`Session::unconfirmed`].
     Cluster(Value),
-    /// This user has no right to wait for replicas.
+    /// [`Session::acks`] is new.
+    Acks,
+    /// The reply to [`Pending::Shards`].
+    Shards(Value),
+    /// This user has no right to wait for replicas, or the master has become a replica meanwhile.
     MayNotWait(Fault),
     RawAnswer(RawAnswer),
 }
@@ -68,6 +85,9 @@ impl Session {
             refused: None,
             unconfirmed: None,
             listens: false,
+            acks: Acks::default(),
+            tells_links: true,
+            parts: Vec::new(),
         }
     }
 
@@ -122,6 +142,8 @@ impl Session {
                 return Err(Fault { maybe_done: self.may_have_asked(), ..fault });
             }
         };
+        let is_error = matches!(reply, Value::ServerError(_));
+        let Some(reply) = self.whole(reply) else { return Ok(Received::Step) };
         match (self.pending.pop_front(), reply) {
             (Some(Pending::Listen), Value::ServerError(error)) if !is_full(&error) => self.listens = false,
             (Some(Pending::Login | Pending::Listen), Value::ServerError(error)) => {
@@ -137,14 +159,13 @@ impl Session {
                 }
             }
             (Some(Pending::Request { round, sent_at, .. }), reply) => {
-                let is_error = matches!(reply, Value::ServerError(_));
                 if let Some(fault) = self.refused.take() {
                     // Redis may have run the request as its default user, without a login.
                     return Err(Fault { maybe_done: !is_error, ..fault });
                 }
-                let answer = RawAnswer { round, reply, sent_at, replicated: true };
+                let answer = RawAnswer { round, reply, sent_at, unconfirmed: None };
                 let must_wait = matches!(self.pending.front(), Some(Pending::Cluster | Pending::Replicas(_)));
-                if is_error || !must_wait {
+                if matches!(answer.reply, Value::ServerError(_)) || !must_wait {
                     return Ok(Received::RawAnswer(answer));
                 }
                 self.unconfirmed = Some(answer);
@@ -153,13 +174,29 @@ impl Session {
             (Some(Pending::Replicas(_)), Value::ServerError(error)) => {
                 return Ok(Received::MayNotWait(fault_of(&error)));
             }
-            (Some(Pending::Replicas(needed)), reply) => {
-                let replicated = matches!(reply, Value::Int(count) if usize::try_from(count).is_ok_and(|count| count >= needed));
-                let answer = self.unconfirmed.take().map(|answer| RawAnswer { replicated, ..answer });
-                return Ok(answer.map_or(Received::Step, Received::RawAnswer));
+            (Some(Pending::Replicas(wanted)), reply) => {
+                self.acks = Acks { wanted, count: redis::from_redis_value(reply).unwrap_or(0), links: None };
+                if self.pending.front() != Some(&Pending::Links) {
+                    return Ok(Received::Acks);
+                }
             }
+            (Some(Pending::Links), reply) => {
+                self.tells_links = !is_error;
+                self.acks.links = redis::from_redis_value(reply).ok().map(|info: String| Link::all_in(&info));
+                return Ok(Received::Acks);
+            }
+            (Some(Pending::Shards), reply) => return Ok(Received::Shards(reply)),
             (Some(Pending::Login | Pending::Asking | Pending::Listen) | None, _) => {}
         }
         Ok(Received::Step)
+    }
+
+    /// The whole reply to what is pending first; `None` while parts of it are missing.
+    fn whole(&mut self, reply: Value) -> Option<Value> {
+        let Some(Pending::Request { parts: Some(count), .. }) = self.pending.front() else {
+            return Some(reply);
+        };
+        self.parts.push(reply);
+        (self.parts.len() == *count).then(|| Value::Array(std::mem::take(&mut self.parts)))
     }
 }

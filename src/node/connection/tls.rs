@@ -2,6 +2,7 @@
 
 use crate::duration::show;
 use crate::escape::escape;
+use crate::node::address::Endpoint;
 use crate::node::fault::{Fault, FaultKind};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -19,8 +20,11 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct Tls {
     config: Arc<ClientConfig>,
+    verifier: Arc<Verifier>,
     /// The name that a server's certificate must have, if not the host of its address.
     name: Option<ServerName<'static>>,
+    /// A further host whose certificate is accepted.
+    or_host: Option<String>,
 }
 
 /// The client certificate chain and its private key.
@@ -45,25 +49,38 @@ impl Tls {
         roots.add_parsable_certificates(authorities.iter().cloned());
         let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
         let usual = usual.map_err(|error| Error::General(error.to_string()))?;
-        let verifier = Arc::new(Verifier { usual, given: authorities });
+        let verifier = Arc::new(Verifier { usual, given: authorities, other_names: Vec::new() });
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(verifier);
+            .with_custom_certificate_verifier(verifier.clone());
         let mut config = match own {
             Some((chain, key)) => config.with_client_auth_cert(chain, key)?,
             None => config.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
-        Ok(Self { config: Arc::new(config), name })
+        Ok(Self { config: Arc::new(config), verifier, name, or_host: None })
     }
 
-    /// Begins to speak TLS on a connection to `host`.
+    /// For servers that the one at `endpoint` has told us of: they may share its certificate.
+    pub(in crate::node) fn or_for(&self, endpoint: &Endpoint) -> Self {
+        let or_host = if let Endpoint::Tcp(host, _) = endpoint { Some(host.clone()) } else { None };
+        Self { or_host, ..self.clone() }
+    }
+
+    /// Begins to speak TLS on a connection. Without `--sni`, the certificate must be for one of `hosts`.
     #[inline(never)] // Otherwise runs without TLS pay for its large stack frame with page faults.
-    pub(super) fn on(&self, socket: Socket, host: &str) -> io::Result<TlsStream> {
-        let name = self.name.clone().map_or_else(|| ServerName::try_from(host.to_owned()), Ok);
-        let name = name.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-        let session = ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
+    pub(super) fn on(&self, socket: Socket, hosts: &[String]) -> io::Result<TlsStream> {
+        let hosts = hosts.iter().chain(&self.or_host).filter(|_| self.name.is_none());
+        let mut names =
+            self.name.clone().into_iter().chain(hosts.filter_map(|host| host.clone().try_into().ok()));
+        let name = names.next().ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "invalid dns name"))?;
+        let (mut config, other_names) = (self.config.clone(), names.collect::<Vec<_>>());
+        if !other_names.is_empty() {
+            let verifier = Arc::new(Verifier { other_names, ..Verifier::clone(&self.verifier) });
+            Arc::make_mut(&mut config).dangerous().set_certificate_verifier(verifier);
+        }
+        let session = ClientConnection::new(config, name).map_err(io::Error::other)?;
         Ok(TlsStream { socket, session: Box::new(session) })
     }
 }
@@ -147,11 +164,18 @@ fn fault_of_handshake(error: &Error) -> Fault {
                 shown.split(['(', ')', '"']).filter(|part| !part.is_empty()).nth(1).map(str::to_owned)
             };
             let names: Vec<String> = presented.iter().filter_map(name).collect();
-            let names = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
-            (
-                format!("its certificate is for {names}, not for {}", expected.to_str()),
-                "connect to one of these names, or set the expected name with --sni NAME",
-            )
+            if names.is_empty() {
+                (
+                    "its certificate names no host: it has no subjectAltName, and a CN does not count"
+                        .to_owned(),
+                    "copy that certificate from the server, and name it with --cacert FILE",
+                )
+            } else {
+                (
+                    format!("its certificate is for {}, not for {}", names.join(", "), expected.to_str()),
+                    "connect to one of these names, or set the expected name with --sni NAME",
+                )
+            }
         }
         Error::InvalidCertificate(Certificate::Expired | Certificate::ExpiredContext { .. }) => {
             ("its certificate has expired".to_owned(), "it needs a new one; also compare the clocks")
@@ -163,7 +187,12 @@ fn fault_of_handshake(error: &Error) -> Fault {
             format!("its certificate cannot be used ({error})"),
             "give the server a new X.509 v3 certificate with a subjectAltName",
         ),
-        Error::AlertReceived(Alert::CertificateRequired | Alert::HandshakeFailure) => (
+        Error::AlertReceived(Alert::HandshakeFailure) => (
+            "the server requires a client certificate, or has no cipher or key type in common with us"
+                .to_owned(),
+            "pass one with --cert FILE and --cert-key FILE; or give the server a GCM or ChaCha20 cipher, and a key that is not P-521",
+        ),
+        Error::AlertReceived(Alert::CertificateRequired) => (
             "the server requires a client certificate".to_owned(),
             "pass one with --cert FILE and --cert-key FILE",
         ),
@@ -194,10 +223,12 @@ fn is_signed_by_itself(certificate: &CertificateDer<'_>) -> bool {
 ///
 /// Many servers have a certificate that is self-signed or has no name. Other clients accept it when it is passed as the
 /// CA certificate, but rustls's verifier does not.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Verifier {
     usual: Arc<WebPkiServerVerifier>,
     given: Vec<CertificateDer<'static>>,
+    /// Names that are as good as the one that we have asked for.
+    other_names: Vec<ServerName<'static>>,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -209,7 +240,10 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(certificate, others, name, ocsp, now) {
+        let verify =
+            |name: &ServerName<'_>| self.usual.verify_server_cert(certificate, others, name, ocsp, now);
+        let for_another = |error| self.other_names.iter().find_map(|name| verify(name).ok()).ok_or(error);
+        match verify(name).or_else(for_another) {
             Err(error) if is_out_of_date(&error) => Err(error),
             Err(_) if self.given.contains(certificate) => Ok(ServerCertVerified::assertion()),
             // Nothing else returns this error, so `fault_of_handshake` reads it as "self-signed".

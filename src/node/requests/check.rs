@@ -13,7 +13,7 @@ pub const INFO: Question<Facts> = Question { command: &["info"], words: &[], rea
 /// Names and values from a reply to `INFO` or `SENTINEL`.
 pub type Facts = HashMap<String, String>;
 
-fn facts(reply: Value) -> Result<Facts, Fault> {
+pub(in crate::node) fn facts(reply: Value) -> Result<Facts, Fault> {
     let Value::BulkString(text) = reply else { return Err(Fault::unexpected()) };
     let text = String::from_utf8_lossy(&text);
     let facts = text.lines().filter_map(|line| line.split_once(':'));

@@ -19,6 +19,7 @@ mod script;
 mod wait;
 
 pub use acquire::{Acquire, Grant};
+pub(in crate::node) use check::facts;
 pub use check::{Facts, INFO, NEEDED, erase, run_alone};
 pub use hold::{Extend, Ownership, Repair, Repaired};
 pub(in crate::node) use inspect::may_use;
@@ -39,6 +40,11 @@ pub trait Request {
 
     /// Builds the command for the node at `index`.
     fn pack(&self, index: usize, names: &KeyNames) -> Cmd;
+
+    /// Further commands to send in the same round trip. The reply is then an array with the reply to each, errors too.
+    fn followed_by(&self, _index: usize, _: &KeyNames) -> Option<Vec<Cmd>> {
+        None
+    }
 
     /// Reads a reply that is not an error.
     fn read(&self, reply: Value) -> Result<Self::Reply, Fault>;

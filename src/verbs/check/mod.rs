@@ -1,27 +1,23 @@
 //! `check`: tests locking on a temporary key, and reports settings that put locks at risk.
 
+mod cycle;
 mod programs;
+mod replicas;
 mod server;
 
 use super::stdout::print;
 use crate::cli::CheckArgs;
 use crate::clock::BootTime;
 use crate::config::{self, loose_password_file};
-use crate::escape::escape;
+use crate::escape::shell_word;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Condition, Fingerprint, Holder, Key, OuterRuns, Period, Record, RunEnd, Token, Votes};
+use crate::lease::{Key, Votes};
 use crate::messages;
-use crate::node::{
-    Acquire, AwaitRelease, Denied, Endpoint, Extend, Facts, Fault, FaultKind, FinishedTick, Grant, INFO,
-    MEMBERS, NEEDED, Never, Nodes, Release, Request, RunRecords, erase, run_alone,
-};
+use crate::node::{Denied, Facts, Fault, FaultKind, INFO, Never, Nodes};
 use anyhow::Result;
+use cycle::{ask, try_lock_cycle};
 use serde::Serialize;
 use std::fmt::Write as _;
-use std::time::{Duration, SystemTime};
-
-/// The TTL of the test lock, and the timeout of each request.
-const TTL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -85,7 +81,8 @@ pub(super) fn check(args: &CheckArgs) -> Result<Ending> {
     let named_twice = together(&nodes, &servers, &mut report);
     programs::look_for_others(&mut report);
     if let Some(file) = loose_password_file(&args.server) {
-        let hint = format!("chmod go-rwx {}", escape(file.as_os_str().as_encoded_bytes()));
+        let file = shell_word(file.as_os_str().as_encoded_bytes());
+        let hint = format!("with a GROUP of the users who run jobs: chgrp GROUP {file} && chmod 640 {file}");
         report.say(Verdict::Warn, "password", "the password file can be read by others", &hint);
     }
     show(args.json, &report.findings)?;
@@ -138,25 +135,16 @@ fn examine(
     }
     if let Ok(facts) = &facts {
         server::judge(facts, report);
-        others(nodes, index, facts, report);
     } else {
         let text = "INFO failed or is denied: eviction, persistence and replicas are not checked";
         report.say(Verdict::CannotTell, "server", text, "");
     }
-    server::encryption(nodes, index, report);
-    Ok(facts.unwrap_or_default())
-}
-
-/// Checks the servers that could replace this one: replicas, and other addresses of its host name.
-fn others(nodes: &mut Nodes, index: usize, facts: &Facts, report: &mut Report) {
-    if facts.get("cluster_enabled").is_none_or(|enabled| enabled != "1") {
-        server::replicas(nodes.address(index), facts, report);
+    let facts = facts.unwrap_or_default();
+    if !replicas::judge(nodes, index, &facts, report) {
         one_server(nodes, index, report);
-    } else if let Ok(cluster) = ask(nodes, index, MEMBERS)
-        && let Some((Endpoint::Tcp(host, port), replicas)) = cluster.weakest()
-    {
-        server::can_fail_over(&format!("{host}:{port}"), replicas, report);
     }
+    server::encryption(nodes, index, report);
+    Ok(facts)
 }
 
 /// Checks that all addresses of a host name lead to one server, since each client uses the first that responds.
@@ -179,68 +167,6 @@ fn one_server(nodes: &Nodes, index: usize, report: &mut Report) {
         let hint = "name one of them; else two hosts may each get the lock from a different server";
         report.say(Verdict::Fail, "address", text, hint);
     }
-}
-
-fn ask<R: Request>(nodes: &mut Nodes, index: usize, request: R) -> Result<R::Reply, Fault> {
-    nodes.ask_one(index, request, BootTime::now() + TTL, &mut Never).expect("not interruptible")
-}
-
-/// Acquires, renews, waits for, releases and erases a temporary lock. The inner result is that of the wait, whose
-/// failure is not fatal: a run can poll instead.
-fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(), Fault>, Fault> {
-    let name = [key.as_bytes(), b":check:", Token::random().to_string().as_bytes()].concat();
-    let (scratch, outer_runs) = (Key::scratch(name), OuterRuns::default());
-    let holder = Holder::new("check", "redlock-run", std::process::id(), "check", None);
-    let value = holder.new_attempt(SystemTime::now());
-    let (token, period) = (value.token(), Period::new(TTL));
-    let condition = Some(Condition::OncePer(period));
-    let taken = Acquire {
-        key: &scratch,
-        token,
-        value: Some(value),
-        ttl: TTL,
-        outer_runs: &outer_runs,
-        condition,
-        age: Duration::ZERO,
-    };
-    let mut waited = Ok(());
-    let outcome = ask(nodes, index, taken).and_then(|grant| {
-        let Grant::Taken { fencing, tick } = grant else { return Ok(()) };
-        ask(nodes, index, Extend { key: &scratch, token, ttl: TTL, outer_runs: &outer_runs })?;
-        let slots = std::slice::from_ref(&scratch);
-        match ask(nodes, index, AwaitRelease { slots, longest: Duration::ZERO }) {
-            Err(fault)
-                if fault.kind.is_temporary() || fault.kind == FaultKind::Denied(Denied::NotOffered) =>
-            {
-                waited = Err(fault);
-            }
-            answer => drop(answer?),
-        }
-        let fencing = fencing.unwrap_or_default();
-        let record = Some(Record::new(fencing, 0, RunEnd::Status(0), holder));
-        let tick_record = Some(FinishedTick { command: Fingerprint::default(), ticks: vec![tick], period });
-        let records = RunRecords { record, tick_record };
-        ask(nodes, index, Release { key: &scratch, token, undoes: false, records: Some(&records) })?;
-        Ok(())
-    });
-    let outcome = check_permissions(nodes, index, &scratch, outcome);
-    let erased = ask(nodes, index, erase(&scratch));
-    outcome.and(erased).map(|_| waited)
-}
-
-/// Tries each required Redis command separately, so that the error names the denied one, even if runs rarely use it.
-fn check_permissions(
-    nodes: &mut Nodes,
-    index: usize,
-    scratch: &Key,
-    outcome: Result<(), Fault>,
-) -> Result<(), Fault> {
-    let missing = FaultKind::Denied(Denied::Command);
-    if outcome.as_ref().is_err_and(|fault| fault.kind != missing) {
-        return outcome;
-    }
-    let refused = |command: &&'static str| ask(nodes, index, run_alone(scratch, command)).err();
-    NEEDED.iter().filter_map(refused).find(|fault| fault.kind == missing).map_or(outcome, Err)
 }
 
 /// Checks the nodes as a group. Returns `true` if two are the same server, in which case no run would start.

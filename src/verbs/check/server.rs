@@ -3,14 +3,14 @@
 use super::{Report, Verdict};
 use crate::duration::show;
 use crate::escape::escape;
-use crate::node::{Address, Endpoint, Facts, Nodes};
+use crate::node::{Endpoint, Facts, Nodes};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 /// A larger clock difference gets a warning, because `status` would show wrong times.
 const CLOCKS: Duration = Duration::from_secs(2);
 
-/// Runs all checks of the INFO reply except [`replicas`].
+/// Runs all checks of the INFO reply.
 pub(super) fn judge(facts: &Facts, report: &mut Report) {
     role(facts, report);
     memory(facts, report);
@@ -62,26 +62,6 @@ fn persistence(facts: &Facts, report: &mut Report) {
     report.say(verdict, "persistence", text, hint);
 }
 
-/// Checks the replicas of a server that is not part of a cluster.
-pub(super) fn replicas(address: &Address, facts: &Facts, report: &mut Report) {
-    let count = fact(facts, "connected_slaves").parse().unwrap_or(0);
-    if matches!(address.endpoint, Endpoint::Master(_)) {
-        can_fail_over("the master", count, report);
-    } else if count > 0 {
-        let text = format!("{count} replicas: if one takes over, it may not know of the latest lock");
-        let hint = "with Redis Sentinel, --sentinel MASTER waits for the replicas";
-        report.say(Verdict::Warn, "replicas", text, hint);
-    }
-}
-
-/// Warns if `master` has no replica to fail over to.
-pub(super) fn can_fail_over(master: &str, replicas: usize, report: &mut Report) {
-    if replicas == 0 {
-        let text = format!("{master} has no replica: if it fails, its locks are lost");
-        report.say(Verdict::Warn, "replicas", text, "add one");
-    }
-}
-
 /// Warns if `min-replicas-to-write` is set but ignored. INFO has `min_slaves_good_slaves` only when it is set.
 fn version(facts: &Facts, report: &mut Report) {
     let version = fact(facts, "redis_version");
@@ -92,10 +72,10 @@ fn version(facts: &Facts, report: &mut Report) {
     }
 }
 
-/// Redis 6.2.0 to 6.2.6.
+/// Redis before 6.2.7.
 fn ignores_it_in_scripts(version: &str) -> bool {
-    let patch = version.strip_prefix("6.2.").and_then(|patch| patch.parse::<u32>().ok());
-    patch.is_some_and(|patch| patch < 7)
+    let numbers: Option<Vec<u32>> = version.split('.').map(|number| number.parse().ok()).collect();
+    numbers.is_some_and(|numbers| numbers[..] < [6, 2, 7][..])
 }
 
 fn clock(facts: &Facts, report: &mut Report) {

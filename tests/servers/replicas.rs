@@ -1,0 +1,153 @@
+//! Replicas that cannot take over neither stop the locks nor confirm them for others.
+
+use std::time::Duration;
+
+use crate::support::cluster::Cluster;
+use crate::support::dns::{SLOW_NAME, with_slow_name};
+use crate::support::jobs::{KEY, SLEEPS};
+use crate::support::sentinels::{MASTER, SentinelGroup};
+use crate::support::server::has;
+use crate::support::wait::{SOON, stays};
+use crate::support::{Outcome, Run, Server, wait_until};
+
+fn at(urls: &str, args: &[&str]) -> Run {
+    Run::without_url(args).env("REDLOCK_RUN_URL", urls).env("REDLOCK_RUN_SENTINEL", MASTER)
+}
+
+fn run(urls: &str, wait: &str) -> Outcome {
+    at(urls, &["-q", "-w", wait, "--key", KEY, "echo", "ran"]).finish()
+}
+
+fn first(urls: &str) -> &str {
+    urls.split(' ').next().expect("an address")
+}
+
+#[test]
+fn with_one_sentinel_named_the_others_are_asked_about_a_dead_replica() {
+    let mut watched = SentinelGroup::start(2, None, Some("w4tcher"));
+    let one = &first(&watched.urls()).replace("redis://", "redis://:w4tcher@");
+    let check = || at(one, &["check"]).finish();
+    run(one, "20s").stdout("ran\n").expect_status(0);
+    assert!(!check().stdout_text().contains("Sentinels can be asked"));
+    watched.servers[2].kill();
+    run(one, "20s").stdout("ran\n").expect_status(0);
+    for _ in 0..5 {
+        run(one, "0").stdout("ran\n").expect_status(0);
+    }
+    // The named one alone may be cut off from a healthy replica.
+    watched.stop_sentinel(1);
+    watched.stop_sentinel(2);
+    run(one, "0")
+        .stderr_contains(&format!("replica 127.0.0.1:{}, which may", watched.servers[2].port()))
+        .stderr_contains("hint: only 1 of 3 Sentinels can be asked")
+        .expect_status(69);
+    watched.servers[2].start_again();
+    run(one, "30s").stdout("ran\n").expect_status(0);
+    check().stdout_contains("only 1 of 3 Sentinels can be asked").expect_status(1);
+}
+
+#[test]
+fn a_dead_replica_that_most_sentinels_have_forgotten_need_not_confirm() {
+    let mut watched = SentinelGroup::start(2, None, None);
+    watched.servers[2].kill();
+    for sentinel in &watched.sentinels[1..] {
+        sentinel.redis.send(&["SENTINEL", "RESET", MASTER]);
+        wait_until("it has met the others again", SOON, || sentinel.knows(1, 3));
+    }
+    run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
+    wait_until("the third misses the replica", SOON, || watched.sentinels[0].misses_a_replica());
+    for _ in 0..10 {
+        run(&watched.urls(), "0").stdout("ran\n").expect_status(0);
+    }
+}
+
+#[test]
+fn a_replica_with_a_name_and_an_address_is_one_replica() {
+    if !has("a_replica_with_a_name_and_an_address_is_one_replica", "give Sentinels host names") {
+        return;
+    }
+    let watched = SentinelGroup::start(1, None, None);
+    watched.servers[1].redis.send(&[
+        "CONFIG",
+        "SET",
+        "replica-announce-ip",
+        "localhost",
+        "bind",
+        "127.0.0.1 -::1",
+    ]);
+    watched.servers[1].redis.send(&["CLIENT", "KILL", "TYPE", "master"]);
+    let links = || watched.servers[0].redis.query::<String>(&["INFO", "replication"]);
+    wait_until("the master knows the name", SOON, || links().contains("ip=localhost"));
+    for (sentinel, announces) in watched.sentinels.iter().zip(["no", "yes", "yes"]) {
+        sentinel.redis.send(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"]);
+        sentinel.redis.send(&["SENTINEL", "CONFIG", "SET", "announce-hostnames", announces]);
+        sentinel.redis.send(&["SENTINEL", "RESET", MASTER]);
+    }
+    watched.wait_until_ready(1);
+    run(&watched.urls(), "10s").stdout("ran\n").expect_status(0);
+    for _ in 0..10 {
+        run(&watched.urls(), "0").stdout("ran\n").expect_status(0);
+    }
+}
+
+#[test]
+fn an_unannounced_replica_must_confirm_until_it_is_known_to_be_dead() {
+    if !has("an_unannounced_replica_must_confirm_until_it_is_known_to_be_dead", "hide a replica") {
+        return;
+    }
+    let watched = SentinelGroup::start_with(&[&["--replica-announced", "no"]], None, None);
+    wait_until("the Sentinels hide it", SOON, || {
+        watched.sentinels.iter().all(|one| one.replicas().is_empty())
+    });
+    run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
+    watched.servers[1].pause();
+    run(&watched.urls(), "0").stderr_contains("an unannounced replica, which may").expect_status(69);
+    run(&watched.urls(), "30s").stdout("ran\n").expect_status(0);
+}
+
+#[test]
+fn a_hung_replica_with_priority_0_delays_no_lock() {
+    let watched = SentinelGroup::start_with(&[&[], &["--replica-priority", "0"]], None, None);
+    run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
+    watched.servers[2].pause();
+    run(&watched.urls(), "0").stdout("ran\n").expect_status(0);
+    // The other way round, it confirms in vain.
+    watched.servers[2].resume();
+    watched.servers[1].pause();
+    let hung = format!("replica 127.0.0.1:{}, which may", watched.servers[1].port());
+    run(&watched.urls(), "0").stderr_contains(&hung).expect_status(69);
+}
+
+#[test]
+fn a_slow_name_server_only_delays_the_sentinels() {
+    with_slow_name("a_slow_name_server_only_delays_the_sentinels", || {
+        let watched = SentinelGroup::start(0, None, None);
+        run(&watched.urls().replace("127.0.0.1", SLOW_NAME), "15s").stdout("ran\n").expect_status(0);
+    });
+}
+
+#[test]
+fn a_job_survives_the_first_sync_of_a_new_replica_in_a_cluster() {
+    if !has("a_job_survives_the_first_sync_of_a_new_replica_in_a_cluster", "tell a replica's offset") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let (key, master) = (cluster.key_on(0), &cluster.servers[0].redis);
+    let args = ["--ttl", "6s", "--key", &key, "--", "sh", "-c", SLEEPS];
+    let mut holder = Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(0)).spawn();
+    holder.job();
+    master.send(&[
+        "EVAL",
+        "for i = 1, 400 do redis.call('SET', '{' .. KEYS[1] .. '}' .. i, 1) end",
+        "1",
+        &key,
+    ]);
+    master.send(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
+    let new: Server = cluster.add_replica(0);
+    wait_until("the master knows two replicas", SOON, || {
+        master.query::<String>(&["CLUSTER", "NODES"]).matches("slave ").count() == 2
+    });
+    stays("the job keeps running", Duration::from_secs(14), || holder.status().is_none());
+    let info: String = new.redis.query(&["INFO", "replication"]);
+    assert!(info.contains("master_link_status:down"), "{info}");
+}
