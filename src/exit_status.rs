@@ -30,6 +30,8 @@ pub enum ExitStatus {
     Config = 78,
     /// The lock was lost while the job ran.
     LockLost = 79,
+    /// The job was ended at its `--time-limit`.
+    TimedOut = 124,
     /// The command was found but cannot be executed.
     NotExecutable = 126,
     NotFound = 127,

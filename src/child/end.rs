@@ -36,6 +36,8 @@ pub enum EndReason {
     NeverStarted,
     /// Its lease ended, or its lock was lost.
     Lease,
+    /// Its time limit was reached.
+    TimeLimit,
     /// The guard was killed before it had started the job.
     NoGuard,
     /// The guard was killed, and the job with it.
@@ -46,22 +48,34 @@ pub enum EndReason {
     AnotherUser,
 }
 
+/// Why every process of a job is being ended: first with `--signal`, then with KILL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trigger {
+    /// The lease runs out, the lock is lost, or the wrapper or the guard has died.
+    Lease,
+    /// `--time-limit`. The lock is kept meanwhile.
+    TimeLimit,
+    /// `stop --force`. The lock is kept meanwhile.
+    Force,
+}
+
 impl End {
     /// Whether the job was killed, and so may have been unable to restore the terminal modes.
     pub(super) fn was_killed(&self) -> bool {
-        matches!(self.status, Some(JobStatus::Killed(_))) || self.reason == EndReason::Lease
+        matches!(self.status, Some(JobStatus::Killed(_)))
+            || matches!(self.reason, EndReason::Lease | EndReason::TimeLimit)
     }
 }
 
 impl JobStatus {
-    /// Why a job ended with this status. `at_adoption`: the reason that was known when the guard died.
-    pub(super) fn reason(self, lease_ended_it: bool, at_adoption: Option<EndReason>) -> EndReason {
+    /// Why a job ended with this status. `so_far`: the reason that is known now; `at_adoption`: the one that was known
+    /// when the guard died.
+    pub(super) fn reason(self, so_far: Option<EndReason>, at_adoption: Option<EndReason>) -> EndReason {
         match at_adoption {
             // The kernel sends the leader KILL when the guard dies. Any other status means that it had already ended.
             Some(EndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => EndReason::Itself,
             Some(reason) => reason,
-            None if lease_ended_it => EndReason::Lease,
-            None => EndReason::Itself,
+            None => so_far.unwrap_or(EndReason::Itself),
         }
     }
 
@@ -84,21 +98,23 @@ impl JobStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::EndReason::{GuardKilled, Itself, Lease};
+    use super::EndReason::{GuardKilled, Itself, Lease, TimeLimit};
     use super::JobStatus::{self, Exited, Killed};
     use std::time::Duration;
 
     #[test]
     fn the_guards_death_is_the_reason_only_if_the_job_died_of_sigkill() {
-        for (status, lease_ended_it, at_adoption, reason) in [
-            (Exited(0), false, None, Itself),
-            (Exited(0), true, None, Lease),
-            (Killed(libc::SIGKILL), true, Some(GuardKilled), GuardKilled),
-            (Exited(0), true, Some(GuardKilled), Itself),
-            (Killed(libc::SIGKILL), true, Some(Lease), Lease),
-            (Killed(libc::SIGKILL), true, Some(Itself), Itself),
+        for (status, so_far, at_adoption, reason) in [
+            (Exited(0), None, None, Itself),
+            (Exited(0), Some(TimeLimit), None, TimeLimit),
+            (Killed(libc::SIGKILL), Some(Lease), Some(TimeLimit), TimeLimit),
+            (Exited(0), Some(Lease), None, Lease),
+            (Killed(libc::SIGKILL), Some(Lease), Some(GuardKilled), GuardKilled),
+            (Exited(0), Some(Lease), Some(GuardKilled), Itself),
+            (Killed(libc::SIGKILL), Some(Lease), Some(Lease), Lease),
+            (Killed(libc::SIGKILL), Some(Lease), Some(Itself), Itself),
         ] {
-            assert_eq!(status.reason(lease_ended_it, at_adoption), reason, "{status:?} {at_adoption:?}");
+            assert_eq!(status.reason(so_far, at_adoption), reason, "{status:?} {at_adoption:?}");
         }
     }
 

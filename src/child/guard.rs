@@ -24,7 +24,7 @@ use super::end::EndReason;
 use super::launch::{Group, Plan};
 use super::message::{self, Order, Report, ToParent, ToWrapper};
 use super::process::{self, GUARD, Process};
-use super::shared_state::{Hold, MustEnd, SharedState};
+use super::shared_state::{Hold, SharedState};
 use super::shutdown::Shutdown;
 use super::sys::{self, Alarm, PidFd};
 use super::terminal::group_is_orphaned;
@@ -205,7 +205,7 @@ fn let_run(plan: Plan, leader: Pid, leaves_session: bool) {
 /// wrapper may not have stopped yet, and would then miss this SIGCONT.
 fn continue_wrapper(shared: SharedState, leader: i32, wrapper: Pid) -> BootTime {
     // If the lease is over and the job was resumed only so that it can exit, the wrapper stays stopped until `fg`.
-    if !shared.follows_stop() || shared.must_end() == MustEnd::Tree || Process::is_stopped(leader) {
+    if !shared.follows_stop() || shared.is_losing_lock() || Process::is_stopped(leader) {
         return BootTime::NEVER;
     }
     let pidfd = PidFd::new(wrapper.as_raw());

@@ -1,6 +1,6 @@
 //! Tracks what the wrapper knows about the job, and decides when and why the job is over.
 
-use super::end::{End, EndReason, JobStatus};
+use super::end::{End, EndReason, JobStatus, Trigger};
 use super::shared_state::{MustEnd, SharedState};
 use super::sys;
 use crate::clock::BootTime;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// How long the wrapper waits for the job to die after KILL. Must exceed `shutdown::FOR_GUARDS`, the time that guards of
 /// nested runs get to release their locks.
-const UNKILLABLE: Duration = Duration::from_secs(3);
+pub(super) const UNKILLABLE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Phase {
@@ -32,7 +32,11 @@ pub(super) struct JobState {
     pub(super) has_ended: Option<MustEnd>,
     /// The job was sent TERM or KILL because its lease ran out or was lost.
     pub(super) lease_ended_it: bool,
-    /// When the wrapper learned that a process of the job was sent KILL.
+    /// Why the job was told to end under its lock, if it was.
+    pub(super) cut_off: Option<Trigger>,
+    /// It was sent KILL for that reason. The wrapper waits for as long as the job survives.
+    pub(super) cut_down: bool,
+    /// When the wrapper learned that a process of the job was sent KILL for another reason.
     pub(super) killed_at: Option<BootTime>,
     /// The reason for the job's end, as known when the guard died. `None` unless the guard has died.
     pub(super) reason_at_adoption: Option<EndReason>,
@@ -63,11 +67,15 @@ impl JobState {
             // If the guard had forked the job, that process died before its exec.
             self.phase = Phase::Failed(EndReason::NoGuard);
         }
-        self.reason_at_adoption = Some(match self.phase {
-            _ if self.lease_ended_it => EndReason::Lease,
-            Phase::Ended(..) => EndReason::Itself,
-            _ => EndReason::GuardKilled,
-        });
+        let has_ended = matches!(self.phase, Phase::Ended(..));
+        let otherwise = if has_ended { EndReason::Itself } else { EndReason::GuardKilled };
+        self.reason_at_adoption = Some(self.reason_so_far().unwrap_or(otherwise));
+    }
+
+    /// Why we are ending the job. After `stop --force` the job's own status counts, as after a plain stop.
+    fn reason_so_far(&self) -> Option<EndReason> {
+        let timed_out = (self.cut_off == Some(Trigger::TimeLimit)).then_some(EndReason::TimeLimit);
+        self.lease_ended_it.then_some(EndReason::Lease).or(timed_out)
     }
 
     /// How the job ended, once it has.
@@ -76,7 +84,7 @@ impl JobState {
         let reason = match self.phase {
             Phase::Failed(reason) => reason,
             Phase::Ended(_, status) if self.has_ended >= Some(shared.must_end()) => {
-                status.reason(self.lease_ended_it, self.reason_at_adoption)
+                status.reason(self.reason_so_far(), self.reason_at_adoption)
             }
             _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE) => {
                 if sys::may_signal(self.pid()) { EndReason::Unkillable } else { EndReason::AnotherUser }

@@ -6,6 +6,7 @@ use super::inherited;
 use super::message::{Report, ToWrapper};
 use super::shared_state::{Hold, SharedState};
 use super::sys::{self, Image};
+use crate::clock::BootTime;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use nix::unistd::{ForkResult, Pid, fork, getpid, getppid, setpgid};
@@ -27,8 +28,11 @@ pub(super) enum Group {
 pub struct Policy {
     /// Between TERM and KILL when the lease runs out or is lost.
     pub grace: Duration,
-    /// How long the rest of the group may go on cleaning up after the leader has ended.
+    /// Between TERM and KILL while the lock is held: at the time limit, after `stop --force`, and for the rest of the
+    /// group after the leader has ended.
     pub kill_after: Duration,
+    /// How long the command may run.
+    pub time_limit: Option<Duration>,
     /// How late the guard may kill the job before the wrapper does it.
     pub half_margin: Duration,
     /// What the job gets when it has to end: SIGTERM, or the signal of `--signal`.
@@ -74,7 +78,7 @@ impl Plan {
         match unsafe { fork()? } {
             ForkResult::Parent { child } => Ok(child),
             ForkResult::Child => {
-                become_job(self.shared, &mut image, parent, self.first_group(getpid()), wrapper);
+                become_job(self, &mut image, parent, self.first_group(getpid()), wrapper);
                 sys::exit_now(127)
             }
         }
@@ -85,7 +89,8 @@ impl Plan {
 ///
 /// The order matters: ask the kernel to kill this process when its parent dies, check that the parent is still alive,
 /// check that the lease still allows a start, and only then unblock signals.
-fn become_job(shared: SharedState, image: &mut Image, parent: Pid, group: Pid, wrapper: &ToWrapper) {
+fn become_job(plan: Plan, image: &mut Image, parent: Pid, group: Pid, wrapper: &ToWrapper) {
+    let shared = plan.shared;
     let _ = set_pdeathsig(Signal::SIGKILL);
     if getppid() != parent {
         return;
@@ -101,6 +106,9 @@ fn become_job(shared: SharedState, image: &mut Image, parent: Pid, group: Pid, w
     if !shared.claim_start() {
         wrapper.send(Report::NotRun(EndReason::NeverStarted));
         return;
+    }
+    if let Some(limit) = plan.policy.time_limit {
+        shared.set_time_limit(BootTime::now() + limit);
     }
     for signal in inherited::CHANGED_SIGNALS {
         sys::set_ignored(signal, inherited::was_ignored(signal));

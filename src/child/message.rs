@@ -3,7 +3,7 @@
 //! Each message is one packet: it arrives whole, and after those that were sent before. The wrapper can still read the
 //! messages of a guard that is dead.
 
-use super::end::{EndReason, JobStatus};
+use super::end::{EndReason, JobStatus, Trigger};
 use super::shared_state::MustEnd;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
@@ -34,10 +34,10 @@ pub(super) enum Report {
     Stopped(i32),
     /// The first process has ended.
     Ended(JobStatus),
-    /// The job was sent TERM because its lease ends or is lost.
-    Termed,
-    /// The job was sent KILL because its lease ends or is lost.
-    Killed,
+    /// The whole job must end, and has been sent TERM.
+    Termed(Trigger),
+    /// The whole job was sent KILL.
+    Killed(Trigger),
     /// The processes left in the leader's group were sent KILL after `--kill-after`.
     LeftoversKilled,
     /// All processes in this scope have ended.

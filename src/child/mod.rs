@@ -23,6 +23,9 @@
 //! | the guard hangs at the deadline | the wrapper kills all that is below the guard, then the guard |
 //! | there is no guard (`--no-guard`) | the wrapper |
 //!
+//! At its time limit, and after `stop --force`, the same processes end the job in the same way, but the lock is renewed until
+//! it is gone ([`Trigger`]).
+//!
 //! Signals go only to processes whose pid cannot have been reused. The leader, a group created for the job, and direct
 //! children are safe as long as they are not reaped. Other descendants, which are signalled when the lease ends, are
 //! addressed by pidfd.
@@ -36,10 +39,10 @@
 //! | `start` | makes everything ready for a job, then starts it |
 //! | `supervise` | the wrapper's loop while there is a job |
 //! | `job_state` | tracks the job's phase, and decides when and why it is over |
-//! | `parent` | the wrapper's view of the job's parent; takes over from a late guard |
+//! | `parent`, `backstop` | the wrapper's view of the job's parent · when it takes over from a late guard |
 //! | `forward` | forwards signals to the job |
 //! | `guard` | the second process |
-//! | `shutdown` | decides which processes of the job must end now, and signals them |
+//! | `shutdown`, `leftovers` | decides which processes of the job must end now, and signals them · what the leader's end means for the others |
 //! | `terminal` | whether the job uses the terminal, and its modes before and after |
 //! | `launch` | forks the job: everything between fork and exec |
 //! | `message`, `shared_state` | what wrapper and guard tell each other · memory that they share |
@@ -50,6 +53,7 @@
 //! | `sys` | system calls |
 //! | `environment`, `end` | what the job finds in its environment · how a job ended |
 
+mod backstop;
 mod descriptors;
 mod end;
 mod environment;
@@ -58,6 +62,7 @@ mod guard;
 pub mod inherited;
 mod job_state;
 mod launch;
+mod leftovers;
 mod message;
 mod parent;
 mod process;
@@ -71,7 +76,7 @@ mod terminal;
 mod title;
 mod tree;
 
-pub use end::{End, EndReason, JobStatus};
+pub use end::{End, EndReason, JobStatus, Trigger};
 pub use guard::ReleaseLock;
 pub use launch::Policy;
 pub use process::was_started_by;

@@ -1,9 +1,10 @@
 //! Memory that wrapper and guard share. A process that was stopped for an hour finds the present state here; a message would
 //! be an hour old.
 //!
-//! Each limit moves in one direction: `term_at` and `kill_at` get later, `stop_by` gets earlier, and `must_end` grows. So
-//! a reader need not see the fields change in the order in which they were written.
+//! Each limit moves in one direction: `term_at` and `kill_at` get later, `stop_by`, `time_limit` and `forced_at` get
+//! earlier, and `must_end` grows. So a reader need not see the fields change in the order in which they were written.
 
+use super::end::Trigger;
 use crate::clock::BootTime;
 use crate::lease::Lease;
 use nix::errno::Errno;
@@ -18,6 +19,10 @@ struct Fields {
     term_at: AtomicU64,
     /// Stored inverted, so that the zero at the beginning means "never".
     stop_by: AtomicU64,
+    /// Inverted too.
+    time_limit: AtomicU64,
+    /// Inverted too.
+    forced_at: AtomicU64,
     /// The job clears this to exec; the wrapper or guard clears it to cancel the start. The first one wins.
     may_start: AtomicBool,
     held_by: AtomicU32,
@@ -45,7 +50,7 @@ pub(super) enum MustEnd {
     Leader = 0,
     /// Also its process group: the job was asked to end, or the leader was killed.
     Group = 1,
-    /// Every process of the job: the lease is ending, the lock is lost, or the wrapper or the guard has died.
+    /// Every process of the job: see [`Trigger`].
     Tree = 2,
 }
 
@@ -112,6 +117,30 @@ impl SharedState {
     pub(super) fn stop_by(self, moment: BootTime) {
         self.fields.stop_by.fetch_max(!moment.nanos(), SeqCst);
         self.require_end(MustEnd::Tree);
+    }
+
+    /// Whether [`Self::stop_by`] was called: the job cannot count on its lock any more.
+    pub(super) fn is_losing_lock(self) -> bool {
+        self.fields.stop_by.load(SeqCst) != 0
+    }
+
+    /// Called by the job just before exec.
+    pub(super) fn set_time_limit(self, moment: BootTime) {
+        self.fields.time_limit.fetch_max(!moment.nanos(), SeqCst);
+    }
+
+    /// The whole job must end now, as at a time limit.
+    pub(super) fn force_end(self) {
+        self.fields.forced_at.fetch_max(!BootTime::now().nanos(), SeqCst);
+        self.require_end(MustEnd::Tree);
+    }
+
+    /// When the whole job gets TERM although it has its lock, and why. `None` if there is no such time yet.
+    pub(super) fn cutoff(self) -> Option<(BootTime, Trigger)> {
+        let (limit, forced) = (self.fields.time_limit.load(SeqCst), self.fields.forced_at.load(SeqCst));
+        let (first, trigger) =
+            if forced > limit { (forced, Trigger::Force) } else { (limit, Trigger::TimeLimit) };
+        (first != 0).then(|| (BootTime::from_nanos(!first), trigger))
     }
 
     /// When the job gets KILL because the lease ends.

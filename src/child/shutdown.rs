@@ -3,24 +3,20 @@
 //! The job's parent does this: the guard, or the wrapper (`--no-guard`, or when the guard died). [`Shutdown::step`] makes
 //! all decisions from the shared state and the clock; it never waits.
 //!
-//! How the leader ends decides what else has to end before the lock may be released:
-//!
-//! | the leader | what else must end | signal to the rest |
+//! | [`Trigger`] | TERM to every process | KILL |
 //! |---|---|---|
-//! | exits, or dies of PIPE (`… \| head`) | its group if the job was asked to end, otherwise nothing | |
-//! | dies of HUP, INT, QUIT or TERM | its group | that signal, if only the leader got it |
-//! | dies of any other signal: killed, crashed | its group | TERM, unless the group was already required to end |
+//! | the lease runs out | its grace before the deadline | at the deadline |
+//! | the lock is lost, the wrapper has died | at once | after that grace |
+//! | the time limit, `stop --force` | then | after `--kill-after` |
 //!
-//! Whenever the leader's group must end, so must the job's other groups in the same session, such as the one that
-//! timeout(1) creates. They get TERM once their parent has ended. All get KILL after `--kill-after`. A daemon in its
-//! own session keeps running.
+//! If several apply, TERM is sent once and the first KILL wins. Otherwise the leader's end decides: see `leftovers`.
 
-use super::end::JobStatus;
+use super::end::{JobStatus, Trigger};
 use super::launch::Plan;
+use super::leftovers::{Rest, rest_of_group};
 use super::message::Report;
 use super::process::{self, Process};
 use super::shared_state::MustEnd;
-use super::signals::asks_to_end;
 use super::sys;
 use super::tree::{OtherChildren, ProcessTree, Snapshot, Spare};
 use crate::clock::BootTime;
@@ -29,6 +25,9 @@ use std::time::Duration;
 
 /// Initial and maximum pause between rounds of KILL. Each round catches processes forked since the last one.
 const KILL_PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(20));
+
+/// A job that has survived KILL for this long, while its lock is kept, gets it again at this interval.
+const SURVIVOR_PAUSE: Duration = Duration::from_secs(1);
 
 /// Initial and maximum polling interval while the group is cleaning up.
 const LOOK_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));
@@ -44,8 +43,12 @@ pub(super) struct Shutdown {
     /// When and how the leader has ended.
     leader_ended: Option<(BootTime, JobStatus)>,
     has_ended: Option<MustEnd>,
+    /// The job has been told to end because of its lease.
     termed: bool,
-    killed_at: Option<BootTime>,
+    /// When and why it was told to end under its lock.
+    cut_off: Option<(BootTime, Trigger)>,
+    /// When the first KILL was sent, and the last reason that was reported for it.
+    killed: Option<(BootTime, Trigger)>,
     leftovers_killed: bool,
     /// The processes (pid) and groups (negative id) that [`Self::terminate_other_groups`] has signalled.
     signalled: Vec<i32>,
@@ -65,7 +68,8 @@ impl Shutdown {
             leader_ended: None,
             has_ended: None,
             termed: false,
-            killed_at: None,
+            cut_off: None,
+            killed: None,
             leftovers_killed: false,
             signalled: Vec::new(),
             abandoned: false,
@@ -119,31 +123,68 @@ impl Shutdown {
         if self.is_over(tell) {
             return BootTime::NEVER;
         }
-        let next = self.enforce_lease(tell);
+        let next = self.enforce_deadlines(tell);
         let again = self.clear_up(tell);
         if self.all_ended() { BootTime::NEVER } else { next.min(again) }
     }
 
-    /// Sends TERM and later KILL when the lease runs out or is lost. Returns when to call it again.
-    fn enforce_lease(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
-        if self.kill_due() == BootTime::NEVER {
+    /// Sends TERM and later KILL to the whole job, as the module's table says. Returns when to call it again.
+    fn enforce_deadlines(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
+        let (now, deadline) = (BootTime::now(), self.lease_deadline());
+        let next = self.watch_lease(now, deadline, tell).min(self.watch_cutoff(now, tell));
+        if now >= deadline {
+            return self.kill_tree(Trigger::Lease, tell);
+        }
+        let due = deadline.min(self.cutoff_deadline());
+        match self.cut_off {
+            Some((_, trigger)) if now >= due => self.kill_tree(trigger, tell).min(next).min(deadline),
+            _ if due == BootTime::NEVER => next,
+            _ => self.snapshot.read(due, getpid().as_raw(), self.leader, &self.others).min(next),
+        }
+    }
+
+    /// Sends TERM when the lease runs out or is lost. Returns when to call it again.
+    fn watch_lease(&mut self, now: BootTime, deadline: BootTime, tell: &mut dyn FnMut(Report)) -> BootTime {
+        if self.termed || deadline == BootTime::NEVER {
             return BootTime::NEVER;
         }
-        let now = BootTime::now();
-        let (term_at, deadline) = (self.plan.shared.term_at(), self.plan.shared.deadline());
-        let lost = self.plan.shared.must_end() == MustEnd::Tree;
-        if !self.termed && (now >= term_at || now >= deadline || lost) {
-            self.termed = true;
-            tell(Report::Termed);
-            // Once the job has been sent TERM it must end, even if a renewal in flight succeeds.
-            self.plan.shared.stop_by(deadline);
+        let term_at = self.plan.shared.term_at();
+        if now < term_at.min(deadline) && !self.plan.shared.is_losing_lock() {
+            return term_at;
+        }
+        self.termed = true;
+        tell(Report::Termed(Trigger::Lease));
+        // Once the job has been sent TERM it must end, even if a renewal in flight succeeds.
+        self.plan.shared.stop_by(deadline);
+        // A second TERM could abort the clean-up.
+        if self.cut_off.is_none() {
             self.terminate();
         }
-        if now >= deadline {
-            return self.kill_tree(tell);
+        BootTime::NEVER
+    }
+
+    /// Sends TERM at the time limit, or after `stop --force`. Returns when to call it again.
+    fn watch_cutoff(&mut self, now: BootTime, tell: &mut dyn FnMut(Report)) -> BootTime {
+        if self.cut_off.is_some() {
+            return BootTime::NEVER;
         }
-        let next = self.snapshot.read(deadline, getpid().as_raw(), self.leader, &self.others);
-        if self.termed { next } else { next.min(term_at) }
+        let Some((at, trigger)) = self.plan.shared.cutoff() else {
+            // The job sets its limit as it starts, which it has not done yet.
+            return self.plan.policy.time_limit.map_or(BootTime::NEVER, |limit| now + limit);
+        };
+        if now < at {
+            return at;
+        }
+        // A command that has ended in time has not timed out, and `clear_up` ends what it has left.
+        if trigger == Trigger::Force || self.leader_ended.is_none() {
+            self.cut_off = Some((at, trigger));
+            self.plan.shared.require_end(MustEnd::Tree);
+            tell(Report::Termed(trigger));
+            if !self.termed {
+                self.terminate();
+            }
+        }
+        BootTime::NEVER
     }
 
     /// Sends TERM, and CONT so that stopped processes can act on it: to the group, and, unless KILL is due first, to the
@@ -163,12 +204,12 @@ impl Shutdown {
 
     /// Sends KILL to the whole tree. The group and the snapshot come first, so that they cannot fork during the scan for
     /// the remaining processes.
-    fn kill_tree(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
+    fn kill_tree(&mut self, trigger: Trigger, tell: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
-        let killed_at = *self.killed_at.get_or_insert_with(|| {
-            tell(Report::Killed);
-            now
-        });
+        let killed_at = self.killed.map_or(now, |(at, _)| at);
+        if self.killed.replace((killed_at, trigger)) != Some((killed_at, trigger)) {
+            tell(Report::Killed(trigger));
+        }
         let spares_guards = now < self.plan.shared.kill_at().min(killed_at + FOR_GUARDS);
         let spare = if spares_guards { Spare::Guards } else { Spare::None };
         if self.has_group() {
@@ -181,11 +222,20 @@ impl Shutdown {
             self.note_ended(MustEnd::Tree, tell);
         }
         self.kill_pause = (self.kill_pause * 2).min(KILL_PAUSE.1);
-        BootTime::now() + self.kill_pause
+        let survives = trigger != Trigger::Lease && now >= killed_at + FOR_GUARDS + SURVIVOR_PAUSE;
+        BootTime::now() + if survives { SURVIVOR_PAUSE } else { self.kill_pause }
     }
 
     /// When the job gets KILL. A scan of `/proc` must give up then: on a busy machine it can outlast the lease.
     fn kill_due(&self) -> BootTime {
+        self.lease_deadline().min(self.cutoff_deadline())
+    }
+
+    fn cutoff_deadline(&self) -> BootTime {
+        self.cut_off.map_or(BootTime::NEVER, |(at, _)| at + self.plan.policy.kill_after)
+    }
+
+    fn lease_deadline(&self) -> BootTime {
         let is_enforced = self.plan.policy.stops_on_loss || self.abandoned;
         if is_enforced { self.plan.shared.deadline() } else { BootTime::NEVER }
     }
@@ -205,7 +255,7 @@ impl Shutdown {
         let Some((ended_at, status)) = self.leader_ended else { return BootTime::NEVER };
         let (now, must_end) = (BootTime::now(), self.plan.shared.must_end());
         let (left, kill_at) = if must_end == MustEnd::Tree {
-            if now >= self.plan.shared.deadline() {
+            if now >= self.kill_due() {
                 // Past the deadline, `kill_tree` does this check.
                 return BootTime::NEVER;
             }
@@ -322,53 +372,5 @@ impl Drop for Shutdown {
     /// Reaps the leader, which allows its pid and group id to be reused.
     fn drop(&mut self) {
         sys::reap_zombie(self.leader);
-    }
-}
-
-/// What the end of the leader means for the rest of its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rest {
-    MayLive,
-    /// The group must end. We send no signal, because it has probably received one already.
-    MustEnd,
-    /// It must end, too, and gets this signal.
-    Gets(i32),
-}
-
-/// The table in this module's documentation.
-fn rest_of_group(status: JobStatus, only_leader_got: Option<i32>, must_end: MustEnd) -> Rest {
-    match status {
-        JobStatus::Exited(_) | JobStatus::Killed(libc::SIGPIPE) => Rest::MayLive,
-        JobStatus::Killed(signal) if asks_to_end(signal) => {
-            if only_leader_got == Some(signal) {
-                Rest::Gets(signal)
-            } else {
-                Rest::MustEnd
-            }
-        }
-        JobStatus::Killed(_) if must_end == MustEnd::Leader => Rest::Gets(libc::SIGTERM),
-        JobStatus::Killed(_) => Rest::MustEnd,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::JobStatus::{Exited, Killed};
-    use super::{MustEnd, Rest, rest_of_group};
-    use libc::{SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGSEGV, SIGTERM};
-
-    #[test]
-    fn the_leaders_end_decides_what_else_must_end() {
-        for (status, only_leader_got, must_end, rest) in [
-            (Exited(1), Some(SIGTERM), MustEnd::Group, Rest::MayLive),
-            (Killed(SIGPIPE), None, MustEnd::Leader, Rest::MayLive),
-            (Killed(SIGINT), None, MustEnd::Leader, Rest::MustEnd),
-            (Killed(SIGTERM), Some(SIGTERM), MustEnd::Group, Rest::Gets(SIGTERM)),
-            (Killed(SIGTERM), Some(SIGHUP), MustEnd::Group, Rest::MustEnd),
-            (Killed(SIGKILL), None, MustEnd::Leader, Rest::Gets(SIGTERM)),
-            (Killed(SIGSEGV), None, MustEnd::Group, Rest::MustEnd),
-        ] {
-            assert_eq!(rest_of_group(status, only_leader_got, must_end), rest, "{status:?}");
-        }
     }
 }

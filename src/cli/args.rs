@@ -15,7 +15,8 @@ const STATUSES: &str = "\
 Exit status: the command's own; if a signal killed it, redlock-run dies of that
 signal. Of redlock-run itself: 64 wrong usage, 69 Redis unavailable, 70 a bug,
 71 system error, 75 held by another, 76 not a lock, 77 refused, 78 contradictory
-settings, 79 the lock was lost, 126 and 127 the command cannot be run or found.";
+settings, 79 the lock was lost, 124 the time limit was reached, 126 and 127 the
+command cannot be run or found.";
 
 /// `make build` appends a build number and the commit, as in `0.1.0+842.g70f6638`. Later builds have larger numbers.
 const VERSION: &str = match option_env!("REDLOCK_RUN_VERSION") {
@@ -49,7 +50,7 @@ pub struct RunArgs {
         short,
         long,
         value_name = "TIME",
-        long_help = "How long the lock outlives a holder that vanished, 100ms to 24h; renewed while the command runs. It does not limit the command: -- timeout 2h COMMAND does [default: 30s] [env: REDLOCK_RUN_TTL]"
+        long_help = "How long the lock outlives a holder that vanished, 100ms to 24h; renewed while the command runs. It does not limit the command: --time-limit does [default: 30s] [env: REDLOCK_RUN_TTL]"
     )]
     pub ttl: Option<OsString>,
 
@@ -63,7 +64,7 @@ pub struct RunArgs {
         long,
         value_name = "TIME",
         visible_alias = "timeout",
-        long_help = "Wait at most this long for the lock; 0 is --nonblock. It does not limit the command: -- timeout 2h COMMAND does [default: for ever, but 10s for a Redis that never answered; with --once-per, its TIME] [env: REDLOCK_RUN_WAIT]"
+        long_help = "Wait at most this long for the lock; 0 is --nonblock. It does not limit the command: --time-limit does [default: for ever, but 10s for a Redis that never answered; with --once-per, its TIME] [env: REDLOCK_RUN_WAIT]"
     )]
     pub wait: Option<OsString>,
 
@@ -76,15 +77,23 @@ pub struct RunArgs {
     )]
     pub conflict_exit_code: Option<OsString>,
 
+    /// End the command after this long, with status 124
+    #[arg(
+        long,
+        value_name = "TIME",
+        long_help = "When the command has run for this long, all of its processes, daemons included, get TERM (--signal), and KILL after --kill-after. The lock is kept until they have ended. The status is 124, and a tick counts as done and failed"
+    )]
+    pub time_limit: Option<OsString>,
+
     /// What a lost lock does to the command: stop or warn [default: stop]
     #[arg(long, value_name = "ACTION", value_parser = ["stop", "warn"], hide_possible_values = true)]
     pub on_lost: Option<String>,
 
-    /// Delay before KILL [default: up to 5s on a lost lock, 10s for leftover processes]
+    /// Delay before KILL [default: up to 5s on a lost lock, else 10s]
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "Time between TERM and KILL when the lock is lost, at most half of the TTL; 0 sends both together [default: min(5s, TTL/4)]. When the command was asked to stop and has ended, its remaining processes get KILL after this time [default: 10s]. The command itself gets no KILL after a forwarded signal or redlock-run stop"
+        long_help = "Time between TERM and KILL when the lock is lost, at most half of the TTL; 0 sends both together [default: min(5s, TTL/4)]. Also, whatever the TTL, at --time-limit, after stop --force, and for the remaining processes of a command that was asked to stop and has ended [default: 10s]. The command itself gets no KILL after a forwarded signal or a plain stop"
     )]
     pub kill_after: Option<OsString>,
 
@@ -126,7 +135,7 @@ pub struct RunArgs {
     pub no_trace: bool,
 
     /// No guard: COMMAND's children may outlive a killed redlock-run
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub no_guard: bool,
 
     /// Text that status and waiting runs show

@@ -20,10 +20,8 @@ pub(super) fn hint(option: &str, words: &[OsString]) -> String {
         ("--pass" | "--password" | "--askpass", _) => Some("did you mean --password-file FILE?"),
         ("-a", value) if value.is_some() || is_attached => Some("did you mean --password-file FILE?"),
         ("--tls", _) => Some("did you mean --url rediss://HOST:PORT?"),
-        ("--limit" | "--time-limit" | "--max-time" | "--max-runtime" | "--run-timeout", _)
-            if verb.is_none() =>
-        {
-            Some("to limit how long the command runs: -- timeout 2h COMMAND")
+        ("--limit" | "--max-time" | "--max-runtime" | "--run-timeout", _) if verb.is_none() => {
+            Some("to limit how long the command runs: --time-limit 2h")
         }
         _ => None,
     };

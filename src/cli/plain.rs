@@ -14,6 +14,8 @@ pub fn plain_run(words: &[OsString]) -> Option<RunArgs> {
             "-k" | "--key" if run.key.is_none() => run.key = Some(value()?),
             "-t" | "--ttl" if run.ttl.is_none() => run.ttl = Some(value()?),
             "-w" | "--wait" if run.wait.is_none() => run.wait = Some(value()?),
+            "--time-limit" if run.time_limit.is_none() => run.time_limit = Some(value()?),
+            "--once-per" if run.once_per.is_none() => run.once_per = Some(value()?),
             "-E" if run.conflict_exit_code.is_none() => run.conflict_exit_code = Some(value()?),
             "--slots" if run.slots.is_none() => run.slots = Some(value()?),
             "-u" | "--url" => run.server.url.push(value()?),

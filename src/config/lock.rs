@@ -57,7 +57,7 @@ pub fn note(given: Option<&OsStr>) -> Option<String> {
 
 /// The TTL of a run.
 pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
-    ttl_or_hint(given, |time| format!("to limit how long a command runs: -- timeout {time} COMMAND"))
+    ttl_or_hint(given, |time| format!("to limit how long a command runs: --time-limit {time}"))
 }
 
 /// The TTL of locks that are not renewed.

@@ -53,8 +53,9 @@ pub struct RunConfig {
     pub conflict: u8,
     /// False with `--on-lost warn`.
     pub stops_on_loss: bool,
-    /// How long the job's remaining processes may run after a signal has ended its first process, before they get KILL.
+    /// The time between TERM and KILL while the lock is held.
     pub kill_after: Duration,
+    pub time_limit: Option<Duration>,
     /// The signal that asks the job to end; TERM by default.
     pub signal: i32,
     pub guarded: bool,
@@ -72,6 +73,7 @@ impl RunConfig {
         let wait_limit = wait_limit(args.nonblock, args.wait.as_deref(), once_per)?;
         let kill_after = optional_duration("--kill-after", args.kill_after.as_deref())?;
         let timing = Timing::new(ttl(args.ttl.as_deref())?, kill_after);
+        let time_limit = time_limit(args.time_limit.as_deref())?;
         let conflict = conflict(args.conflict_exit_code.as_deref())?;
         let signal = signal(args.signal.as_deref())?;
         let slots = slots(args.slots.as_deref())?;
@@ -111,6 +113,7 @@ impl RunConfig {
             conflict,
             stops_on_loss: args.on_lost.as_deref() != Some("warn"),
             kill_after: kill_after.unwrap_or(DEFAULT_KILL_AFTER),
+            time_limit,
             signal,
             guarded: !args.no_guard,
             verbosity,
@@ -203,6 +206,16 @@ fn first_slot(slots: u32) -> usize {
     let outer = variable("REDLOCK_RUN_SLOT").and_then(|slot| slot.to_str()?.parse().ok());
     let slot = outer.filter(|slot| (1..=slots).contains(slot)).unwrap_or_else(|| random_below(slots) + 1);
     (slot - 1) as usize
+}
+
+fn time_limit(given: Option<&OsStr>) -> Result<Option<Duration>> {
+    match optional_duration("--time-limit", given)? {
+        // To timeout(1) it means "no limit", to others "at once".
+        Some(Duration::ZERO) => {
+            Err(usage("--time-limit: must be more than 0").hint("for no limit, leave it out"))
+        }
+        limit => Ok(limit),
+    }
 }
 
 fn conflict(given: Option<&OsStr>) -> Result<u8> {

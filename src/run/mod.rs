@@ -10,7 +10,7 @@ mod state;
 mod waiting;
 
 use crate::child::{
-    End, EndReason, JobEvent, Policy, Prepared, ReleaseLock, SharedState, Signals, StartError,
+    End, EndReason, JobEvent, Policy, Prepared, ReleaseLock, SharedState, Signals, StartError, Trigger,
 };
 use crate::cli::RunArgs;
 use crate::clock::BootTime;
@@ -46,6 +46,7 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
     let policy = Policy {
         grace: config.options.timing.grace(),
         kill_after: config.kill_after,
+        time_limit: config.time_limit,
         half_margin: config.options.timing.half_margin(),
         term_signal: config.signal,
         stops_on_loss: config.stops_on_loss,
@@ -125,7 +126,11 @@ fn under_lock(
         report.job = job.pid();
         match event {
             JobEvent::Over(end) => break end,
-            JobEvent::Termed => report.tell_lease_ends(&lock),
+            JobEvent::Termed(Trigger::Lease) => report.tell_lease_ends(&lock),
+            JobEvent::Termed(Trigger::TimeLimit) => report.tell_time_is_up(),
+            // It was reported when it was asked for.
+            JobEvent::Termed(Trigger::Force) => {}
+            JobEvent::Survives => report.tell_survives(),
             JobEvent::GuardDied => report.tell_guard_died(),
             JobEvent::Woken => {
                 if BootTime::now() >= renewer.start_by() {

@@ -14,6 +14,7 @@ use crate::messages::not_executed;
 /// | was stopped because the lease ended, or survived KILL | | 79 |
 /// | ended by itself with 0 | is lost, or lapsed and no release shows that it was still ours | 79 |
 /// | ended by itself otherwise | | the job's own |
+/// | was ended at its time limit | | 124 |
 /// | could not be executed | | 126, 127 |
 /// | could not be started | | 71 |
 pub(super) fn ending(end: End, lock: &LockState, released: Option<&Released>) -> Ending {
@@ -29,6 +30,7 @@ pub(super) fn ending(end: End, lock: &LockState, released: Option<&Released>) ->
             Ending::Signal(signal)
         }
         (EndReason::Itself | EndReason::GuardKilled, _) => ExitStatus::Bug.into(),
+        (EndReason::TimeLimit, _) => ExitStatus::TimedOut.into(),
         (EndReason::ExecFailed(errno), _) => not_executed(errno).into(),
         (EndReason::ForkFailed(_) | EndReason::NoGuard, _) => ExitStatus::System.into(),
         (EndReason::Lease | EndReason::NeverStarted | EndReason::Unkillable | EndReason::AnotherUser, _) => {
@@ -43,15 +45,19 @@ pub(super) fn recorded_end(end: End, lock: &LockState) -> RunEnd {
         (true, _, Some(JobStatus::Exited(status))) => RunEnd::Status(status),
         (true, _, Some(JobStatus::Killed(signal)))
         | (_, EndReason::GuardKilled, Some(JobStatus::Killed(signal))) => RunEnd::Signal(signal_name(signal)),
+        // Not the job's own status: a release that knows no cause would take a 0 for a success.
+        (_, EndReason::TimeLimit, _) if !lock.is_lost() => RunEnd::Status(ExitStatus::TimedOut as u8),
         (_, EndReason::ExecFailed(errno), _) => RunEnd::Status(not_executed(errno) as u8),
         (_, EndReason::NoGuard | EndReason::ForkFailed(_), _) => RunEnd::Status(ExitStatus::System as u8),
         _ => RunEnd::Lost(true),
     }
 }
 
-/// Why the job was ended, if somebody asked for that. A stop comes first, as it does for the tick.
+/// Why the job was ended, if a limit or a request did that. A stop comes before a signal, as it does for the tick.
 pub(super) fn cause(end: End, lock: &LockState) -> Option<Cause> {
-    if lock.stop == Stop::Signalled {
+    if end.reason == EndReason::TimeLimit {
+        Some(Cause::TimeLimit)
+    } else if lock.stop == Stop::Signalled {
         Some(Cause::Stop)
     } else {
         end.wrapper_signalled.then_some(Cause::Signal)
@@ -64,12 +70,14 @@ pub(super) fn cause(end: End, lock: &LockState) -> Option<Cause> {
 /// |---|---|
 /// | the command ended by itself, whatever the status or signal | yes |
 /// | it ended after `redlock-run stop`, with any status, while the lock was held and the guard was alive | yes |
+/// | it was ended at its time limit, while the lock was held | yes |
 /// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
 /// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
 /// | any other: a killed guard, a loss seen before the release, an expired lease, a failed start | no |
 pub(super) fn completes_tick(end: End, lock: &LockState) -> bool {
     let hands_over = end.wrapper_signalled || end.status == Some(JobStatus::Exited(NOT_NOW));
-    by_itself(end, lock) && (lock.stop == Stop::Signalled || !hands_over)
+    let timed_out = end.reason == EndReason::TimeLimit && !lock.is_lost();
+    timed_out || by_itself(end, lock) && (lock.stop == Stop::Signalled || !hands_over)
 }
 
 /// Whether the job survived KILL. Its lock is then kept until the lease expires.
@@ -84,7 +92,8 @@ fn by_itself(end: End, lock: &LockState) -> bool {
 #[cfg(test)]
 mod tests {
     use super::EndReason::{
-        AnotherUser, ExecFailed, ForkFailed, GuardKilled, Itself, Lease, NeverStarted, NoGuard, Unkillable,
+        AnotherUser, ExecFailed, ForkFailed, GuardKilled, Itself, Lease, NeverStarted, NoGuard, TimeLimit,
+        Unkillable,
     };
     use super::JobStatus::{Exited, Killed};
     use super::Standing::{Held, Lapsed, Lost};
@@ -118,6 +127,9 @@ mod tests {
             (Lease, Some(Exited(0)), Held, code(79), lost(), false),
             (Lease, Some(Killed(SIGKILL)), Lost, code(79), lost(), false),
             (GuardKilled, Some(Killed(SIGKILL)), Held, Ending::Signal(SIGKILL), signal("SIGKILL"), false),
+            (TimeLimit, Some(Exited(0)), Held, code(124), status(124), true),
+            (TimeLimit, Some(Exited(75)), Held, code(124), status(124), true),
+            (TimeLimit, Some(Killed(SIGKILL)), Lost, code(124), lost(), false),
             (ExecFailed(ENOENT), None, Held, code(127), status(127), false),
             (ExecFailed(EACCES), None, Held, code(126), status(126), false),
             (ForkFailed(EAGAIN), None, Held, code(71), status(71), false),

@@ -87,6 +87,20 @@ impl<'a> RunReport<'a> {
         say(&format!("the lease of lock {key} ran out, not renewed for {silent}{why}; {consequence}"));
     }
 
+    pub(super) fn tell_time_is_up(&self) {
+        let limit = show(self.config.time_limit.unwrap_or_default());
+        say(&format!("{} has reached its time limit of {limit}; stopping it", self.program()));
+    }
+
+    pub(super) fn tell_survives(&self) {
+        let (program, key) = (self.program(), self.config.options.key());
+        let hint =
+            messages::hint("a process of it runs as another user (sudo), or is stuck in the kernel; see ps");
+        say(&format!(
+            "{program} is still running after SIGKILL; lock {key} is kept until it has ended\n{hint}"
+        ));
+    }
+
     pub(super) fn tell_guard_died(&self) {
         let fact = format!("the guard process of lock {} was killed", self.config.options.key());
         say(&format!("{fact}; ending {} before the lock is released", self.program()));
@@ -103,7 +117,8 @@ impl<'a> RunReport<'a> {
             format!("{program} {fact}; lock {key} is left to expire\n{}", messages::hint(hint))
         };
         say(&match (end.reason, end.status) {
-            (EndReason::Itself | EndReason::GuardKilled, _) | (EndReason::Lease, None) => return,
+            (EndReason::Itself | EndReason::GuardKilled | EndReason::TimeLimit, _)
+            | (EndReason::Lease, None) => return,
             (EndReason::Lease, Some(status)) => {
                 let how = match status {
                     JobStatus::Exited(code) => format!("ended with status {code}"),

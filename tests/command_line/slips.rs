@@ -77,9 +77,9 @@ fn flock_and_timeout_style_arguments_get_a_hint_with_the_correct_form() {
     for (line, hint) in [
         (&["nightly", "--", "backup", "--pass=S3cret"][..], "redlock-run --key nightly -- backup …"),
         (&["acquire", KEY], "redlock-run acquire --ttl <TIME> <KEY>"),
-        (&["--time-limit", "2h", "--key", KEY, "backup"], "-- timeout 2h COMMAND"),
-        (&["--max-time=2h", "--key", KEY, "backup"], "-- timeout 2h COMMAND"),
-        (&["--ttl", "48h", "--key", KEY, "backup"], "-- timeout 48h COMMAND"),
+        (&["--max-runtime", "2h", "--key", KEY, "backup"], "--time-limit 2h"),
+        (&["--max-time=2h", "--key", KEY, "backup"], "--time-limit 2h"),
+        (&["--ttl", "48h", "--key", KEY, "backup"], "--time-limit 48h"),
     ] {
         let outcome = run_without_redis(line);
         outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");

@@ -24,5 +24,7 @@ mod services;
 mod signals;
 /// Job control, keys, prompts, modes: in a real terminal with a real shell.
 mod terminal;
+/// `--time-limit` ends the whole job under its lock.
+pub(crate) mod time_limit;
 /// The job cannot tell that it is wrapped.
 mod transparency;

@@ -58,6 +58,9 @@ pub(super) const ENTRIES: &[Entry] = &[
             scene.soon(|| run.stderr_so_far().contains("lost lock")) && scene.never(|| run.status().is_some())
         })
     }),
+    entry("--time-limit", "1h", |scene| {
+        scene.with("--time-limit", "100ms").finish("exec sleep 20").code() == Some(124)
+    }),
     entry("--kill-after", "100ms", |scene| {
         scene.holding("trap '' TERM; sleep 600 & trap - TERM").is_some_and(|mut run| {
             run.signal(SIGTERM);

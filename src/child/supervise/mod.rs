@@ -4,21 +4,24 @@
 //! ends the job when the lease ends. If the guard is late, the wrapper kills the job; if the guard dies, the wrapper
 //! takes over its work. The loop neither talks to Redis nor prints: it returns a [`JobEvent`] to the caller.
 
+mod takeover;
+
+use super::backstop::Backstop;
 use super::descriptors;
-use super::end::{End, EndReason};
+use super::end::{End, EndReason, Trigger};
 use super::forward::Forwarder;
-use super::job_state::{JobState, Phase};
+use super::job_state::{JobState, Phase, UNKILLABLE};
 use super::launch::{Group, Plan};
 use super::message::Report;
-use super::parent::{Backstop, Due, Parent};
+use super::parent::Parent;
 use super::process::Process;
 use super::shared_state::{Hold, MustEnd};
-use super::shutdown::Shutdown;
 use super::signals::{Arrived, Signals};
 use super::sys::{self, Alarm};
 use super::terminal::Terminal;
-use super::tree::{OtherChildren, Snapshot, Spare};
+use super::tree::{OtherChildren, Snapshot};
 use crate::clock::BootTime;
+use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
@@ -34,6 +37,9 @@ pub struct Job {
     terminal: Option<Terminal>,
     forwarder: Forwarder,
     backstop: Backstop,
+    cutoff_backstop: Backstop,
+    /// When to report [`JobEvent::Survives`].
+    survives_at: BootTime,
     snapshot: Snapshot,
     /// We have not released [`Hold::Wrapper`] yet, so the job cannot exec.
     holds: bool,
@@ -42,7 +48,7 @@ pub struct Job {
     state: JobState,
     /// The last signal that may have been a request to terminate, and when it arrived.
     last_request: Option<(i32, BootTime)>,
-    event: Option<JobEvent>,
+    events: VecDeque<JobEvent>,
 }
 
 /// Why [`Job::next`] returned.
@@ -50,8 +56,10 @@ pub struct Job {
 pub enum JobEvent {
     /// `event_fd` is readable, or the time `until` has been reached.
     Woken,
-    /// The job was just sent TERM, because the lease is running out or the lock is lost.
-    Termed,
+    /// The whole job must end, and has been sent TERM.
+    Termed(Trigger),
+    /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept until it is over.
+    Survives,
     /// The guard died, and we are ending the job.
     GuardDied,
     /// All processes that had to end have ended, or we gave up on them.
@@ -76,12 +84,14 @@ impl Job {
             terminal,
             forwarder: Forwarder::new(plan, early),
             backstop: Backstop::default(),
+            cutoff_backstop: Backstop::default(),
+            survives_at: BootTime::NEVER,
             snapshot: Snapshot::default(),
             holds: plan.group == Group::Shared,
             lets_go_at: BootTime::now() + SHORT_RUN,
             state: JobState::default(),
             last_request: None,
-            event: None,
+            events: VecDeque::new(),
         }
     }
 
@@ -89,7 +99,7 @@ impl Job {
     pub fn next(&mut self, signals: &mut Signals, event_fd: BorrowedFd<'_>, until: BootTime) -> JobEvent {
         loop {
             let next = self.listen();
-            if let Some(event) = self.event.take() {
+            if let Some(event) = self.events.pop_front() {
                 return event;
             }
             // Read signals before checking for the end: if ^C ended the leader, we got SIGINT too, and must wait for the
@@ -105,7 +115,12 @@ impl Job {
                 }
                 return JobEvent::Over(end);
             }
-            let next = next.min(self.check_deadline()).min(self.let_go_of_descriptors());
+            if BootTime::now() >= self.survives_at {
+                self.survives_at = BootTime::NEVER;
+                return JobEvent::Survives;
+            }
+            let next = next.min(self.survives_at).min(self.let_go_of_descriptors());
+            let next = next.min(self.check_deadline()).min(self.check_cutoff());
             let fds = [Some(event_fd), Some(signals.fd()), self.parent.channel().map(AsFd::as_fd)];
             if self.alarm.wait(next.min(until), fds) || BootTime::now() >= until {
                 return JobEvent::Woken;
@@ -131,6 +146,16 @@ impl Job {
             if Process::is_stopped(leader) {
                 sys::send(leader, libc::SIGCONT);
             }
+            self.parent.wake_guard();
+        }
+        is_there
+    }
+
+    /// Ends the whole job as at a time limit. Returns false if there is no job yet.
+    pub fn force_end(&self) -> bool {
+        let is_there = self.pid() != 0;
+        if is_there {
+            self.plan.shared.force_end();
             self.parent.wake_guard();
         }
         is_there
@@ -238,14 +263,24 @@ impl Job {
                     self.plan.shared.set_follows_stop(false);
                 }
             }
-            (Report::Termed, _) => {
+            (Report::Termed(Trigger::Lease), _) => {
                 if !std::mem::replace(&mut self.state.lease_ended_it, true)
                     && self.state.reason_at_adoption.is_none()
                 {
-                    self.event = Some(JobEvent::Termed);
+                    self.events.push_back(JobEvent::Termed(Trigger::Lease));
                 }
             }
-            (Report::Killed, _) => {
+            (Report::Termed(trigger), _) => {
+                let is_first = !self.state.lease_ended_it && self.state.reason_at_adoption.is_none();
+                if is_first && self.state.cut_off.replace(trigger).is_none() {
+                    self.events.push_back(JobEvent::Termed(trigger));
+                }
+            }
+            (Report::Killed(Trigger::TimeLimit | Trigger::Force), _) => {
+                self.state.cut_down = true;
+                self.survives_at = BootTime::now() + UNKILLABLE;
+            }
+            (Report::Killed(Trigger::Lease), _) => {
                 self.state.lease_ended_it = true;
                 self.state.killed_at.get_or_insert_with(BootTime::now);
             }
@@ -303,70 +338,5 @@ impl Job {
         self.state.wrapper_signalled = true;
         self.plan.shared.require_end(MustEnd::Group);
         self.parent.wake_guard();
-    }
-
-    /// Enforces the end of the lease, in case the guard fails to. Returns when to call it again.
-    fn check_deadline(&mut self) -> BootTime {
-        let gives_up = self.state.gives_up_at();
-        let Parent::Guard(guard) = &self.parent else { return gives_up };
-        let (shared, again) = (self.plan.shared, self.plan.policy.half_margin);
-        let (now, term_at) = (BootTime::now(), shared.term_at());
-        if matches!(self.state.phase, Phase::Starting) {
-            // The lease can run out before the job starts if the wrapper or the guard was stopped.
-            if now >= term_at && shared.forbid_start() {
-                self.state.phase = Phase::Failed(EndReason::NeverStarted);
-                return now;
-            }
-            return term_at.max(now + again);
-        }
-        if !self.plan.policy.stops_on_loss || self.state.only_leftovers_live(self.plan.shared) {
-            return gives_up;
-        }
-        let (deadline, guard, leader) = (shared.deadline(), guard.pid, self.pid());
-        match self.backstop.due(now, deadline, again) {
-            Due::Nothing => {
-                let others = OtherChildren::default();
-                let next = self.snapshot.read(deadline, guard, leader, &others).min(gives_up);
-                if now < term_at {
-                    return next.min(term_at);
-                }
-                if !self.state.lease_ended_it {
-                    self.parent.wake_guard();
-                }
-                return next;
-            }
-            Due::KillKnown => {
-                // Make the decision final, even if a renewal succeeds now.
-                shared.stop_by(now);
-                self.receive(Report::Termed);
-                self.receive(Report::Killed);
-                // The leader's pid and group id cannot have been reused: the guard is alive and has not reaped it.
-                if matches!(self.state.phase, Phase::Running(_)) {
-                    if self.plan.group == Group::Own {
-                        sys::send(-leader, libc::SIGKILL);
-                    }
-                    sys::send(leader, libc::SIGKILL);
-                }
-                self.snapshot.kill(Spare::None);
-                self.parent.wake_guard();
-            }
-            Due::Wait => {}
-            Due::KillTree { guard_hangs } => self.parent.replace_guard(leader, guard_hangs),
-        }
-        now + again
-    }
-
-    /// Takes over after the guard has died. The kernel has killed the leader and reparented the job's other processes to
-    /// the wrapper, which must now end them.
-    fn adopt(&mut self) {
-        self.state.note_guard_death(self.plan.shared);
-        let mut shutdown = Shutdown::new(self.plan, self.pid(), self.others.clone());
-        if !self.state.only_leftovers_live(self.plan.shared) {
-            shutdown.end_now();
-            if !self.state.lease_ended_it && self.pid() != 0 {
-                self.event = Some(JobEvent::GuardDied);
-            }
-        }
-        self.parent = Parent::Wrapper { shutdown: Box::new(shutdown), job: None };
     }
 }
