@@ -39,13 +39,21 @@ signed expired IP:127.0.0.1 -1 -newkey ec -pkeyopt ec_paramgen_curve:P-256
 pub(crate) struct Certificates(TempDir);
 
 impl Certificates {
-    /// Generates the files. Without openssl(1), reports `test` as skipped.
+    /// Generates the files. Without openssl(1), or if the server has no TLS, reports `test` as skipped.
     pub(crate) fn make(test: &str) -> Option<Self> {
         // Generated only once, because it takes longer than all other steps together.
         static RSA_KEY: LazyLock<Vec<u8>> = LazyLock::new(|| {
             Command::new("openssl").args(["genrsa", "2048"]).output().expect("openssl").stdout
         });
+        static HAS_TLS: LazyLock<bool> = LazyLock::new(|| {
+            let settings = Server::start().redis.try_query::<Vec<String>>(&["CONFIG", "GET", "tls-port"]);
+            settings.is_ok_and(|settings| !settings.is_empty())
+        });
         tools::find(test, "openssl")?;
+        if !*HAS_TLS {
+            super::skip(test, "this server was built without TLS");
+            return None;
+        }
         let dir = tempfile::tempdir().expect("a temporary directory");
         let output = Command::new("sh")
             .args(["-c", GENERATE, "sh", &String::from_utf8_lossy(&RSA_KEY)])

@@ -1,6 +1,6 @@
 //! Three masters of a Redis Cluster, each with a third of the keys.
 
-use super::server::{Server, free_port};
+use super::server::{BUS_OFFSET, Server};
 use super::wait::{SOON, wait_until};
 
 /// The masters in the order of their slots, then the replicas.
@@ -25,12 +25,9 @@ impl Cluster {
         let replicas = servers.len() - 3;
         let first = &servers[0];
         for (server, slots) in servers.iter().zip(SLOTS.windows(2)) {
-            server.redis.send(&[
-                "CLUSTER",
-                "ADDSLOTSRANGE",
-                &slots[0].to_string(),
-                &(slots[1] - 1).to_string(),
-            ]);
+            let slots = (slots[0]..slots[1]).map(|slot| slot.to_string());
+            let words: Vec<_> = ["CLUSTER", "ADDSLOTS"].map(str::to_owned).into_iter().chain(slots).collect();
+            server.redis.query::<()>(&words);
         }
         for [host, port, bus] in &addresses[1..] {
             first.redis.send(&["CLUSTER", "MEET", host, port, bus]);
@@ -128,21 +125,13 @@ impl Cluster {
 
 /// The host, port and bus port of a server.
 fn address(server: &Server) -> [String; 3] {
-    let bus: String = server.redis.query::<Vec<String>>(&["CONFIG", "GET", "cluster-port"]).remove(1);
-    ["127.0.0.1".to_owned(), server.port().to_string(), bus]
+    ["127.0.0.1".to_owned(), server.port().to_string(), (server.port() + BUS_OFFSET).to_string()]
 }
 
 fn start() -> Server {
-    let bus = free_port().to_string();
-    // Without `--cluster-port`, the bus port is the port plus 10,000. The node timeout is long enough for a
-    // busy machine, and the validity factor lets a replica take over however far it lags.
+    // The node timeout is long enough for a busy machine, and the validity factor lets a replica take over however far
+    // it lags.
     let failover = ["--cluster-node-timeout", "3000", "--cluster-replica-validity-factor", "0"];
-    Server::start_on_port(
-        &[
-            &["--cluster-enabled", "yes", "--cluster-port", &bus],
-            &failover[..],
-            &["--repl-diskless-sync-delay", "0", "--cluster-migration-barrier", "9"],
-        ]
-        .concat(),
-    )
+    let replicas = ["--repl-diskless-sync-delay", "0", "--cluster-migration-barrier", "9"];
+    Server::start_in_cluster(&[failover, replicas].concat())
 }

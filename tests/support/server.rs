@@ -15,11 +15,12 @@ use redis::RedisError;
 use tempfile::TempDir;
 
 use super::client::Client;
-use super::downloads;
+pub(super) use super::flavour::program;
+use super::flavour::{Flavour, for_kvrocks};
 use super::wait::{SOON, wait_until};
 
-/// Debian's `redis-tools` contains the server under this name. The binary chooses its role by `argv[0]`.
-const DEBIAN_SERVER: &str = "/usr/bin/redis-check-rdb";
+/// How far the port of a cluster's bus is above the port for clients.
+pub(super) const BUS_OFFSET: u16 = 10_000;
 
 /// A running (or stopped, or killed) server. Dropping it kills it and removes its directory.
 ///
@@ -49,13 +50,20 @@ impl Server {
     /// Like `start_with`, and enables DEBUG and the protected settings, which Redis 7 and later disable by default.
     pub(crate) fn start_with_debug(args: &[&str]) -> Self {
         let enable = ["--enable-protected-configs", "yes", "--enable-debug-command", "yes"];
-        let enable = if is_redis_6() { &[][..] } else { &enable };
+        let enable = if Flavour::tested() < Flavour::Redis7 { &[][..] } else { &enable };
         Self::start_with(&[args, enable].concat())
     }
 
     /// A server on a unix socket and a free loopback port.
     pub(crate) fn start_on_port(args: &[&str]) -> Self {
         Self::launch(program(), Some(free_port()), args, None)
+    }
+
+    /// Like `start_on_port`, for a member of a cluster. Before Redis 7, its bus is always on the port plus 10,000.
+    pub(crate) fn start_in_cluster(args: &[&str]) -> Self {
+        let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", port + BUS_OFFSET)).is_ok();
+        let port = std::iter::repeat_with(free_port).find(is_free);
+        Self::launch(program(), port, &[&["--cluster-enabled", "yes"], args].concat(), None)
     }
 
     /// Like `start_with`, with another server binary.
@@ -173,19 +181,14 @@ fn socket_in(dir: &Path) -> PathBuf {
 fn spawn(program: &Path, dir: &Path, port: Option<u16>, args: &[String]) -> Child {
     let log = File::create(dir.join("log")).expect("a log file");
     let mut command = Command::new(program);
-    command
-        .arg0("redis-server")
-        .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
-        .args(["--bind", "127.0.0.1", "--port"])
-        .arg(port.unwrap_or(0).to_string())
-        .arg("--unixsocket")
-        .arg(socket_in(dir))
-        .arg("--dir")
-        .arg(dir)
-        .args(args)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone().expect("a second handle"))
-        .stderr(log);
+    command.arg0("redis-server").arg("--unixsocket").arg(socket_in(dir)).arg("--dir").arg(dir);
+    if Flavour::tested() == Flavour::Kvrocks && Flavour::of(program) == Flavour::Kvrocks {
+        command.args(for_kvrocks(port, args));
+    } else {
+        command.args(["--save", "", "--appendonly", "no", "--daemonize", "no"]);
+        command.args(["--bind", "127.0.0.1", "--port", &port.unwrap_or(0).to_string()]).args(args);
+    }
+    command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
     die_with_this_thread(&mut command);
     command.spawn().expect("a redis-server to start")
 }
@@ -200,41 +203,21 @@ pub(super) fn die_with_this_thread(command: &mut Command) {
 
 /// Whether the server is newer than Redis 6, which cannot be put into `state`. If not, reports `test` as skipped.
 pub(crate) fn has(test: &str, state: &str) -> bool {
-    let old = is_redis_6();
+    let old = Flavour::tested() < Flavour::Redis7;
     if old {
-        super::skip(test, &format!("Redis 6 cannot be made to {state}"));
+        super::skip(test, &format!("a server before Redis 7 cannot be made to {state}"));
     }
     !old
 }
 
-fn is_redis_6() -> bool {
-    let version = Command::new(program()).arg0("redis-server").arg("--version").output();
-    String::from_utf8_lossy(&version.expect("a redis-server").stdout).contains("v=6.")
-}
-
-/// `$REDIS_SERVER`, else `redis-server` from PATH, else Debian's binary under its other name.
-pub(super) fn program() -> PathBuf {
-    if let Some(given) = std::env::var_os("REDIS_SERVER") {
-        // `make test-servers`
-        let borrowed = given.to_str().and_then(|given| given.strip_prefix("borrowed:"));
-        return borrowed
-            .map_or(given.clone().into(), |name| downloads::server("all", name).expect("the server"));
-    }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found =
-        std::env::split_paths(&path).map(|folder| folder.join("redis-server")).find(|file| file.exists());
-    let program = found.unwrap_or_else(|| DEBIAN_SERVER.into());
-    assert!(program.exists(), "no redis-server: set REDIS_SERVER, or install the package redis-tools");
-    program
-}
-
-/// A port that stays free until it is used: it is below the ephemeral range, and each call returns a different one.
+/// A port that stays free until it is used: each call returns a different one, and even the bus that may
+/// belong to it is below the ephemeral range.
 pub(crate) fn free_port() -> u16 {
     static USED: AtomicU32 = AtomicU32::new(0);
     loop {
         // The pid gives concurrent test programs different starting points.
         let number = std::process::id().wrapping_mul(101) + USED.fetch_add(1, Ordering::Relaxed);
-        let port = 10_000 + u16::try_from(number % 20_000).expect("a remainder");
+        let port = 10_000 + u16::try_from(number % u32::from(BUS_OFFSET)).expect("a remainder");
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
