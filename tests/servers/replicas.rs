@@ -7,7 +7,7 @@ use crate::support::dns::{SLOW_NAME, with_slow_name};
 use crate::support::jobs::{KEY, SLEEPS};
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::server::has;
-use crate::support::wait::{SOON, stays};
+use crate::support::wait::SOON;
 use crate::support::{Outcome, Run, Server, wait_until};
 
 fn at(urls: &str, args: &[&str]) -> Run {
@@ -147,7 +147,9 @@ fn a_job_survives_the_first_sync_of_a_new_replica_in_a_cluster() {
     wait_until("the master knows two replicas", SOON, || {
         master.query::<String>(&["CLUSTER", "NODES"]).matches("slave ").count() == 2
     });
-    stays("the job keeps running", Duration::from_secs(14), || holder.status().is_none());
+    // On a new connection it counts the replicas anew.
+    master.send(&["CLIENT", "KILL", "TYPE", "normal"]);
+    holder.keeps_running(Duration::from_secs(7));
     let info: String = new.redis.query(&["INFO", "replication"]);
     assert!(info.contains("master_link_status:down"), "{info}");
 }
