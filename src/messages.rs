@@ -148,14 +148,21 @@ pub fn tick_is_done(
 }
 
 /// The error when a different command has completed this tick: with a shared key, one of the two would never run.
-pub fn tick_of_another(key: &Key, ours: &Holder, tick_record: &TickRecord, same_program: bool) -> String {
+/// `option` is `--schedule` or `--once-per`.
+pub fn tick_of_another(
+    key: &Key,
+    ours: &Holder,
+    tick_record: &TickRecord,
+    same_program: bool,
+    option: &str,
+) -> String {
     let (theirs, holder) =
         (quote(tick_record.holder.job()), escape(tick_record.holder.user_at_host.as_bytes()));
     let difference = if same_program { "with other arguments" } else { "another command" };
     let (key_text, program) = (escape(key.as_bytes()), escape(ours.job()));
     let fact = format!("{holder} already ran {theirs} ({difference}) under lock {key} for this tick");
-    let own = format!("redlock-run --once-per … -k OTHER -- redlock-run -k {key_text} -- {program}");
-    let changed = "if you just edited this line, leave --once-per out to run it now";
+    let own = format!("redlock-run {option} … -k OTHER -- redlock-run -k {key_text} -- {program}");
+    let changed = format!("if you just edited this line, leave {option} out to run it now");
     let text = format!(
         "give each crontab line a key of its own; {changed}; if the two jobs must also not overlap: {own}"
     );

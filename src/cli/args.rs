@@ -64,7 +64,7 @@ pub struct RunArgs {
         long,
         value_name = "TIME",
         visible_alias = "timeout",
-        long_help = "Wait at most this long for the lock; 0 is --nonblock. It does not limit the command: --time-limit does [default: for ever, but 10s for a Redis that never answered; with --once-per, its TIME] [env: REDLOCK_RUN_WAIT]"
+        long_help = "Wait at most this long for the lock; 0 is --nonblock. It does not limit the command: --time-limit does [default: for ever, but 10s for a Redis that never answered; with --schedule, until the next tick; with --once-per, its TIME] [env: REDLOCK_RUN_WAIT]"
     )]
     pub wait: Option<OsString>,
 
@@ -101,20 +101,28 @@ pub struct RunArgs {
     #[arg(long, value_name = "SIGNAL")]
     pub signal: Option<String>,
 
-    /// One run per tick of a crontab on many hosts
+    /// One run per tick of this crontab line, on whichever host
+    #[arg(
+        long,
+        value_name = "EXPR",
+        long_help = "With the same crontab line on every host, complete one run per tick (scheduled time). EXPR is the line's five time fields in quotes, or @daily and its kind; CRON_TZ=ZONE in front names the time zone [default: this host's]. If the running host dies, another takes over. A start that finds its tick done exits with 0, or with 75 if that run failed"
+    )]
+    pub schedule: Option<OsString>,
+
+    /// As --schedule, for ticks that five fields cannot express
     #[arg(
         long,
         value_name = "TIME",
-        long_help = "With the same crontab line on every host, complete one run per tick (scheduled time). TIME is the shortest interval between two ticks. If the running host dies, another takes over. Ignored when typed on a terminal"
+        long_help = "As --schedule, for ticks that five fields cannot express: they are guessed from the runs. TIME is the shortest interval between two ticks. A start that finds its tick done exits with 0, even if that run failed. Ignored when typed in a shell"
     )]
     pub once_per: Option<OsString>,
 
-    /// With --once-per: start after a random delay of up to TIME
+    /// With --schedule or --once-per: start after a random delay of up to TIME
     #[arg(
         long,
         value_name = "TIME",
         hide_short_help = true,
-        long_help = "With --once-per: start after a random delay of up to TIME, so that the hosts of a fleet take turns and do not all ask at once. At most a quarter of the period"
+        long_help = "With --schedule or --once-per: start after a random delay of up to TIME, so that the hosts of a fleet take turns and do not all ask at once. At most a quarter of the time to the next tick"
     )]
     pub splay: Option<OsString>,
 

@@ -17,6 +17,7 @@ pub fn plain_run(words: &[OsString]) -> Option<RunArgs> {
             "--time-limit" if run.time_limit.is_none() => run.time_limit = Some(value()?),
             "--once-per" if run.once_per.is_none() => run.once_per = Some(value()?),
             "-E" if run.conflict_exit_code.is_none() => run.conflict_exit_code = Some(value()?),
+            "--schedule" if run.schedule.is_none() => run.schedule = Some(value()?),
             "--slots" if run.slots.is_none() => run.slots = Some(value()?),
             "-u" | "--url" => run.server.url.push(value()?),
             "-n" | "--nonblock" if !run.nonblock => run.nonblock = true,

@@ -6,7 +6,7 @@ use super::values::{
 use crate::cli::incomplete;
 use crate::escape::{quote, shell_word};
 use crate::exit_status::{UserError, contradiction, usage};
-use crate::lease::{Holder, Key, KeyError, LONGEST_NOTE, LONGEST_TTL, Period, SHORTEST_TTL, Token};
+use crate::lease::{Holder, Key, KeyError, LONGEST_NOTE, LONGEST_TTL, SHORTEST_TTL, Token};
 use crate::lock::WaitLimit;
 use crate::nss;
 use std::ffi::OsStr;
@@ -81,15 +81,15 @@ fn ttl_or_hint(given: Option<&OsStr>, if_too_long: fn(&str) -> String) -> Result
     in_range("REDLOCK_RUN_TTL", &text, environment_duration("REDLOCK_RUN_TTL", &text)?).map_err(contradiction)
 }
 
-pub fn wait_limit(nonblock: bool, wait: Option<&OsStr>, once_per: Option<Period>) -> Result<WaitLimit> {
+/// The run of a tick has its own default, `for_tick`.
+pub fn wait_limit(nonblock: bool, wait: Option<&OsStr>, for_tick: Option<Duration>) -> Result<WaitLimit> {
     let given = optional_duration("--wait", wait)?;
     if nonblock {
         exclude("--nonblock", &[("--wait", given.is_some_and(|wait| !wait.is_zero()))])?;
         return Ok(WaitLimit::Once);
     }
     let limit = match given {
-        // Wait for up to one period, to take over if the host that runs this tick dies.
-        None if once_per.is_some() => once_per.map(Period::length),
+        None if for_tick.is_some() => for_tick,
         None => variable("REDLOCK_RUN_WAIT")
             .map(|text| environment_duration("REDLOCK_RUN_WAIT", &text))
             .transpose()?,

@@ -6,6 +6,7 @@
 //! | file | |
 //! |---|---|
 //! | `run` | all settings of a run |
+//! | `ticks`, `zone` | `--schedule`, `--once-per` and `--splay`; the time zone |
 //! | `lock` | settings shared by runs and verbs: key, TTL, wait, note |
 //! | `command`, `script` | whether the command can be started; what an interpreter runs |
 //! | `server` | Redis addresses and timeouts |
@@ -22,9 +23,11 @@ mod run;
 mod script;
 mod server;
 mod settings;
+mod ticks;
 mod tls;
 mod unnamed;
 mod values;
+mod zone;
 
 pub use command::{CannotRun, cannot_run};
 pub use lock::{MOST_SLOTS, acquire_ttl, existing_key, holder, key, note, slots, token, ttl, wait_limit};

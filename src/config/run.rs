@@ -4,13 +4,15 @@ use super::command::{base_name, check_command, launched_program};
 use super::lock::{holder, key, note, slots, ttl, wait_limit};
 use super::script::script;
 use super::server::nodes;
-use super::values::{Result, exclude, option_duration, optional_duration, variable};
+use super::ticks::Ticks;
+use super::values::{Result, exclude, optional_duration, variable};
 use crate::child::signal_number;
 use crate::cli::{OutputArgs, RunArgs, incomplete};
-use crate::duration::{self, DurationError, show};
 use crate::escape::quote;
 use crate::exit_status::{ExitStatus, contradiction, usage};
-use crate::lease::{Condition, Fingerprint, Holder, OuterRuns, Period, SideKey, Timing, random_below, up_to};
+use crate::lease::{
+    Condition, Fingerprint, Holder, OuterRuns, Schedule, ScheduledTick, SideKey, Timing, random_below, up_to,
+};
 use crate::lock::LockOptions;
 use crate::node::Nodes;
 use std::ffi::{CString, OsStr, OsString};
@@ -18,9 +20,6 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
 
 const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(10);
-
-/// With a shorter period, a late host looks like the next scheduled run.
-const SHORTEST_PERIOD: Duration = Duration::from_secs(1);
 
 /// Lua numbers in Redis are doubles, which represent integers exactly up to this value.
 const LARGEST_NUMBER: u64 = 1 << 53;
@@ -39,8 +38,7 @@ pub struct RunConfig {
     pub options: LockOptions,
     /// No address is configured, so the default is used.
     pub default_url: bool,
-    /// `--once-per` is ignored, since the line was typed on a terminal.
-    pub by_hand: bool,
+    pub ticks: Ticks,
     /// The random delay of `--splay` before the first attempt.
     pub delay: Duration,
     /// A hash of the command line, to compare it with the command that another host ran.
@@ -68,9 +66,9 @@ impl RunConfig {
         let key = key(args.key.as_deref())?;
         let command = command(args)?;
         let verbosity = verbosity(&args.output)?;
-        let (once_per, by_hand) = once_per(args)?;
-        let splay = splay(args, once_per)?;
-        let wait_limit = wait_limit(args.nonblock, args.wait.as_deref(), once_per)?;
+        let ticks = Ticks::new(args)?;
+        let delay = up_to(ticks.splay);
+        let wait_limit = wait_limit(args.nonblock, args.wait.as_deref(), ticks.wait(delay))?;
         let kill_after = optional_duration("--kill-after", args.kill_after.as_deref())?;
         let timing = Timing::new(ttl(args.ttl.as_deref())?, kill_after);
         let time_limit = time_limit(args.time_limit.as_deref())?;
@@ -89,7 +87,7 @@ impl RunConfig {
             Holder { slots: (slots > 1).then_some(slots), launches: launched_program(&command), ..holder };
         let fingerprint = Fingerprint::of(&command.iter().map(|word| word.as_bytes()));
         let program = holder.launches.as_ref().unwrap_or(&holder.program);
-        let script = once_per.and_then(|_| script(&command, program));
+        let script = ticks.condition.and_then(|_| script(&command, program));
         let fingerprint = fingerprint.with_script(script.map(OsStrExt::as_bytes));
         let argv = command.into_iter().map(|word| CString::new(word.into_vec()));
         let argv: Result<Vec<_>, _> = argv.collect();
@@ -101,11 +99,11 @@ impl RunConfig {
                 timing,
                 holder,
                 outer_runs: OuterRuns::parse(&outer_runs.to_string_lossy()),
-                condition: once_per.map(Condition::OncePer).or(newest.map(Condition::Newest)),
+                condition: ticks.condition.or(newest.map(Condition::Newest)),
                 wait_limit,
             },
-            by_hand,
-            delay: up_to(splay),
+            ticks,
+            delay,
             fingerprint,
             keeps_records: !args.no_trace,
             default_url,
@@ -119,6 +117,12 @@ impl RunConfig {
             verbosity,
         };
         Ok((config, nodes))
+    }
+
+    /// With `--schedule`: the schedule, and the tick that this run is for.
+    pub fn scheduled(&self) -> Option<(&Schedule, ScheduledTick)> {
+        let Some(Condition::Schedule(tick)) = self.options.condition else { return None };
+        Some((self.ticks.schedule.as_ref()?, tick))
     }
 }
 
@@ -139,65 +143,15 @@ fn verbosity(args: &OutputArgs) -> Result<Verbosity> {
     Ok(if args.verbose { Verbosity::Verbose } else { Verbosity::Normal })
 }
 
-/// Returns the period, and whether `--once-per` is ignored because the command was typed on a terminal: a manual run
-/// must not replace the scheduled one.
-fn once_per(args: &RunArgs) -> Result<(Option<Period>, bool)> {
-    let Some(text) = args.once_per.as_deref() else { return Ok((None, false)) };
-    let period =
-        option_duration("--once-per", text).map_err(|error| match text.to_str().map(duration::parse) {
-            Some(Err(DurationError::UnknownUnit(unit)))
-                if unit == "M" || unit.to_lowercase().starts_with("mo") =>
-            {
-                error.hint("the shortest month is 28d; with 30d, the run in March would be skipped")
-            }
-            _ => error,
-        })?;
-    if period < SHORTEST_PERIOD {
-        return Err(
-            usage("--once-per: a period is one second at least").hint("as in --once-per 5m for */5 * * * *")
-        );
-    }
-    exclude("--once-per", &[("--no-trace", args.no_trace), ("--slots", args.slots.is_some())])?;
-    let by_hand = is_typed();
-    Ok(((!by_hand).then(|| Period::new(period)), by_hand))
-}
-
-/// The maximum delay, limited so that the run stays within its tick. Zero for a manual run.
-fn splay(args: &RunArgs, once_per: Option<Period>) -> Result<Duration> {
-    let Some(splay) = optional_duration("--splay", args.splay.as_deref())? else { return Ok(Duration::ZERO) };
-    if args.once_per.is_none() {
-        return Err(contradiction("--splay without --once-per")
-            .hint("add --once-per, or every host still runs the command, only at a different time"));
-    }
-    let Some(longest) = once_per.map(|period| period.length() / 4) else { return Ok(Duration::ZERO) };
-    if splay > longest {
-        return Err(contradiction(format!("--splay: at most {} (a quarter of the period)", show(longest)))
-            .hint("with a longer delay the job could run into the next tick"));
-    }
-    Ok(splay)
-}
-
 fn newest(args: &RunArgs) -> Result<Option<u64>> {
     let Some(text) = &args.newest else { return Ok(None) };
-    let (slots, once_per) = (args.slots.is_some(), args.once_per.is_some());
-    exclude("--newest", &[("--slots", slots), ("--once-per", once_per), ("--no-trace", args.no_trace)])?;
+    exclude("--newest", &[("--slots", args.slots.is_some()), ("--no-trace", args.no_trace)])?;
     let is_digits = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
     let number = text.to_str().filter(is_digits).and_then(|text| text.parse().ok());
     number.filter(|number| *number < LARGEST_NUMBER).map(Some).ok_or_else(|| {
         usage(format!("--newest {}: not a whole number below 2^53", quote(text.as_bytes())))
             .hint("as in --newest $(git show -s --format=%ct)")
     })
-}
-
-/// Whether the command was typed in an interactive shell. Having a terminal is not enough: CI jobs have one, and so do
-/// cron jobs in a container with `tty: true`. But a shell puts each command line in a new foreground process group.
-/// Cron jobs are never in the foreground, and CI jobs stay in the session leader's group. So does the leader itself,
-/// as under `docker exec -t` or `ssh -tt`.
-fn is_typed() -> bool {
-    let group = nix::unistd::getpgrp();
-    let has_terminal = nix::unistd::tcgetpgrp(std::io::stdin()).is_ok_and(|foreground| foreground == group);
-    let is_in_leaders_group = nix::unistd::getsid(None) == Ok(group);
-    has_terminal && !is_in_leaders_group && variable("CI").is_none()
 }
 
 /// The index of the slot to try first: the outer run's, which this run may share, or else a random one to spread

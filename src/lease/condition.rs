@@ -1,12 +1,14 @@
 //! What must be true, besides a free lock, for a run to start.
 
-use super::{Period, SideKey};
+use super::{Period, ScheduledTick, SideKey, moment};
 use std::time::SystemTime;
 
 /// A run has one at most. Each is checked by a function in `conditions.lua`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// `--once-per`: no run has completed this tick.
+    /// `--schedule`: no run has completed this tick.
+    Schedule(ScheduledTick),
+    /// `--once-per`: no run has completed the tick that the time of this run suggests.
     OncePer(Period),
     /// `--newest`: no run with a larger number has started.
     Newest(u64),
@@ -16,19 +18,27 @@ impl Condition {
     /// Where Redis keeps what the condition is checked against.
     pub const fn side_key(self) -> SideKey {
         match self {
-            Self::OncePer(_) => SideKey::Tick,
+            Self::Schedule(_) | Self::OncePer(_) => SideKey::Tick,
             Self::Newest(_) => SideKey::Newest,
         }
     }
 
-    /// The shortest time between two ticks, if the run is for a tick.
+    /// The time until the next tick, at least, if the run is for a tick.
     pub const fn period(self) -> Option<Period> {
-        if let Self::OncePer(period) = self { Some(period) } else { None }
+        match self {
+            Self::Schedule(tick) => Some(tick.period()),
+            Self::OncePer(period) => Some(period),
+            Self::Newest(_) => None,
+        }
     }
 
     /// For the run of a tick that got its lock at `began`: when it is overdue unless it has ended.
     pub fn must_end_by(self, began: SystemTime) -> Option<SystemTime> {
-        self.period().and_then(|period| began.checked_add(period.length() + period.apart()))
+        match self {
+            Self::Schedule(tick) => Some(moment(tick.coming.next + tick.coming.grace)),
+            Self::OncePer(period) => began.checked_add(period.length() + period.apart()),
+            Self::Newest(_) => None,
+        }
     }
 
     pub const fn newest(self) -> Option<u64> {

@@ -25,11 +25,11 @@ impl Fingerprint {
             word.split(move |byte| is_url && *byte == b'/')
         });
         let words = words.map(|word| word.strip_suffix(b"/").unwrap_or(word));
-        Self { command: hash(arguments.clone()), words: Some(hash(words)), script: None }
+        Self { command: of_names(arguments.clone()), words: Some(of_names(words)), script: None }
     }
 
     pub fn with_script(self, script: Option<&[u8]>) -> Self {
-        Self { script: script.map(|script| hash(std::iter::once(script))), ..self }
+        Self { script: script.map(|script| of_names(std::iter::once(script))), ..self }
     }
 
     /// Whether both are known to give their interpreters different scripts.
@@ -43,10 +43,14 @@ impl Fingerprint {
     }
 }
 
-/// Hashes base names with FNV-1a, which gives the same result in every build. Keeps the 53 bits that fit a double.
-fn hash<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
-    let base = |path: &'a [u8]| path.rsplit(|byte| *byte == b'/').next().unwrap_or(path);
-    let bytes = paths.flat_map(|path| base(path).iter().chain(&[0]));
+/// Hashes the base names of `paths`.
+fn of_names<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
+    hash(paths.map(|path| path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)))
+}
+
+/// FNV-1a, which gives the same result in every build. Keeps the 53 bits that fit a double.
+pub(super) fn hash<'a>(words: impl Iterator<Item = &'a [u8]>) -> u64 {
+    let bytes = words.flat_map(|word| word.iter().chain(&[0]));
     bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     }) >> 11

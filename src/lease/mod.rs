@@ -4,6 +4,7 @@
 
 mod backoff;
 mod condition;
+mod cron;
 mod fingerprint;
 mod history;
 mod holder;
@@ -18,6 +19,7 @@ mod validity;
 
 pub use backoff::{Backoff, jitter, random_below, up_to};
 pub use condition::Condition;
+pub use cron::{ComingTicks, Expression, ExpressionError, Schedule, ScheduledTick};
 pub use fingerprint::Fingerprint;
 pub use history::{History, Start};
 pub use holder::{Holder, LONGEST_NOTE, LONGEST_VALUE, LockValue, holders_token};

@@ -2,13 +2,14 @@
 //! detect a missed tick.
 //!
 //! `--once-per` gives the shortest time between two ticks, but many schedules also pause at night or at weekends. The
-//! record therefore keeps the recent pauses, and a pause is expected again a day or a week later.
+//! record therefore keeps the recent pauses, and a pause is expected again an hour, a day or a week later.
+//! `--schedule` needs no guess: its record names the ticks to come.
 
 use super::tick::since;
-use super::{Fingerprint, Holder, Period, Tick};
+use super::{ComingTicks, Fingerprint, Holder, Period, ScheduledTick, Tick};
 use crate::duration::millis;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// How many pauses a record keeps: two a day for a week.
 const MOST_PAUSES: usize = 14;
@@ -30,18 +31,59 @@ pub struct TickRecord {
     pub holder: Holder,
     #[serde(flatten)]
     pub schedule: LearnedSchedule,
+    /// The run was no success. Older releases do not store this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failed: bool,
 }
 
 impl TickRecord {
-    /// The JSON to store. Drops the oldest pauses until scripts can read all of it.
+    /// The JSON to store. Drops the note, the oldest pauses and then more of the holder, until scripts can read all of it.
     pub fn text(mut self) -> String {
         loop {
             let text = serde_json::to_string(&self).unwrap_or_default();
-            if text.len() <= LONGEST_RECORD || self.schedule.pauses.pop().is_none() {
+            let holder = &mut self.holder;
+            let mut shorten = || {
+                holder.note.take().is_some()
+                    || self.schedule.pauses.pop().is_some()
+                    || holder.launches.take().is_some()
+                    || (!holder.user_at_host.is_empty()).then(|| holder.user_at_host.remove(0)).is_some()
+            };
+            if text.len() <= LONGEST_RECORD || !shorten() {
                 return text;
             }
         }
     }
+
+    /// When the next tick is due, in milliseconds since 1970; with `--once-per` that is a guess. `last_run` is the lock's
+    /// latest run, which may be a manual one that wrote no tick record.
+    pub fn next(&self, last_run: Option<&Holder>) -> Option<u64> {
+        match self.schedule.coming {
+            Some(coming) => {
+                Some(coming.awaited(false, began(last_run.filter(|run| run.run() != self.holder.run()))))
+            }
+            None => Some(self.schedule.due(self.schedule.period()?, self.tick.requested_at, began(last_run))),
+        }
+    }
+
+    /// The tick whose run is missing at `now`, if there is one. `running` is how long a job has been holding the lock.
+    pub fn overdue(&self, now: u64, last_run: Option<&Holder>, running: Option<Duration>) -> Option<u64> {
+        let (next, period) = (self.next(last_run)?, self.schedule.period()?);
+        let (due, grace) = match (self.schedule.coming, running) {
+            (Some(coming), _) => (next.max(coming.awaited(running.is_some(), 0)), coming.grace),
+            (None, Some(running)) if running <= period.length() + period.apart() => return None,
+            (None, _) => {
+                (next, millis(period.apart()).saturating_add(self.schedule.splay.unwrap_or_default()))
+            }
+        };
+        (now > due.saturating_add(grace)).then_some(due)
+    }
+}
+
+/// When a run got its lock, in milliseconds since 1970; 0 if that is not known.
+fn began(run: Option<&Holder>) -> u64 {
+    let since =
+        run.and_then(Holder::since).and_then(|since| since.duration_since(SystemTime::UNIX_EPOCH).ok());
+    since.map_or(0, millis)
 }
 
 /// How often a scheduled command runs.
@@ -54,21 +96,32 @@ pub struct LearnedSchedule {
     /// length in seconds).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pauses: Vec<(u64, u64)>,
+    /// With `--once-per`: the longest delay of `--splay`, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    splay: Option<u64>,
+    /// With `--schedule`.
+    #[serde(flatten)]
+    pub coming: Option<ComingTicks>,
 }
 
 impl LearnedSchedule {
+    /// As [`Self::after`], for a run of `--schedule`.
+    pub fn computed(before: Option<&TickRecord>, tick: ScheduledTick, requested_at: u64) -> (Tick, Self) {
+        // Scripts do not let a record replace one that was requested later.
+        let requested_at = requested_at.max(before.map_or(0, |before| before.tick.requested_at));
+        let (stored, period) = tick.for_once_per(requested_at);
+        (stored, Self { period: Some(period), coming: Some(tick.coming), ..Self::default() })
+    }
+
+    /// Lets monitoring allow for the delay of `--splay`. The grace of a computed tick includes it.
+    pub fn with_splay(self, splay: Duration) -> Self {
+        Self { splay: (self.coming.is_none() && !splay.is_zero()).then(|| millis(splay)), ..self }
+    }
+
     /// The tick and the schedule to store for a run requested at `requested_at`. `before` is the previous tick record.
     pub fn after(before: Option<&TickRecord>, period: Period, requested_at: u64) -> (Tick, Self) {
-        let mut pauses = Vec::new();
-        if let Some(before) = before {
-            let gap = Duration::from_millis(requested_at.saturating_sub(before.tick.requested_at));
-            if gap > period.length() + period.apart() {
-                pauses.push((before.tick.requested_at / 1000, gap.as_secs()));
-            }
-            pauses.extend(&before.schedule.pauses);
-            pauses.truncate(MOST_PAUSES);
-        }
-        let schedule = Self { period: Some(millis(period.length())), pauses };
+        let pauses = before.map(|before| pauses_after(before, period, requested_at)).unwrap_or_default();
+        let schedule = Self { period: Some(millis(period.length())), pauses, ..Self::default() };
         let mut tick = period.tick(requested_at, before.map(|before| &before.tick));
         if before.is_some_and(|before| !period.knows_phase(&before.tick))
             && let Some(begin) = schedule.next_usual_tick(period, requested_at)
@@ -114,7 +167,10 @@ impl LearnedSchedule {
             let is_rare = period.length().as_secs() > 7 * DAY;
             self.pauses.iter().filter(|_| is_rare).max_by_key(|(_, length)| *length)
         };
-        let pause = pause(7).or_else(|| pause(1)).or_else(longest);
+        let hourly = || self.pauses.iter().find(|pause| is_hourly_at(**pause, requested_at, period));
+        let pause =
+            [pause(7).or_else(|| pause(1)), hourly()].into_iter().flatten().max_by_key(|(_, length)| *length);
+        let pause = pause.or_else(longest);
         let gap = pause.map_or(length, |(_, seconds)| seconds.saturating_mul(1000).max(length));
         let due = requested_at.saturating_add(gap);
         match began.saturating_add(apart).checked_sub(due) {
@@ -124,9 +180,37 @@ impl LearnedSchedule {
     }
 }
 
+/// The pauses that are known once a run requested at `requested_at` has followed `before`.
+fn pauses_after(before: &TickRecord, period: Period, requested_at: u64) -> Vec<(u64, u64)> {
+    let (from, mut pauses) = (before.tick.requested_at, before.schedule.pauses.clone());
+    let gap = Duration::from_millis(requested_at.saturating_sub(from));
+    if gap > period.length() + period.apart() {
+        pauses.insert(0, (from / 1000, gap.as_secs()));
+    } else {
+        // What did not come again at this minute of the hour was an outage.
+        pauses.retain(|pause| !is_hourly_at(*pause, from, period));
+    }
+    if pauses.len() > MOST_PAUSES {
+        // The pauses of each hour must not crowd out those of the night and the weekend.
+        let is_repeated = |at: &usize| {
+            let (from, length) = pauses[*at];
+            length < HOUR
+                && pauses[..*at].iter().any(|newer| is_hourly_at(*newer, from.saturating_mul(1000), period))
+        };
+        pauses.remove((0..pauses.len()).rfind(is_repeated).unwrap_or(MOST_PAUSES));
+    }
+    pauses
+}
+
+/// Whether the pause is one that a crontab line repeats every hour, as `*/7` does, and began at the minute of `time`.
+fn is_hourly_at((from, length): (u64, u64), time: u64, period: Period) -> bool {
+    let off = since(from.min(time / 1000 + HOUR) * 1000, time, HOUR * 1000);
+    length < HOUR && off.min(HOUR * 1000 - off) <= millis(period.apart()) + 1000
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{DAY, Fingerprint, HOUR, LONGEST_RECORD, LearnedSchedule, TickRecord, millis};
+    use super::{DAY, Fingerprint, HOUR, LONGEST_RECORD, LearnedSchedule, TickRecord};
     use crate::lease::{Holder, Period, Tick};
     use std::time::Duration;
 
@@ -140,21 +224,29 @@ mod tests {
             for time in times {
                 let requested_at = ((4 + day) * DAY + time) * 1000;
                 if let Some(last) = &last {
-                    let due = last.schedule.due(period, last.tick.requested_at, last.tick.requested_at);
-                    if requested_at > due + millis(period.apart()) {
+                    if last.overdue(requested_at, None, None).is_some() {
                         alarms.push(day);
                     }
                 }
                 let (tick, schedule) = LearnedSchedule::after(last.as_ref(), period, requested_at);
                 let holder = Holder::new("root", "web1", 7, "report", None);
-                last = Some(TickRecord { tick, command: Fingerprint::default(), holder, schedule });
+                last = Some(TickRecord {
+                    tick,
+                    command: Fingerprint::default(),
+                    holder,
+                    schedule,
+                    failed: false,
+                });
             }
         }
         alarms
     }
 
     #[test]
-    fn a_pause_is_expected_again_after_a_day_or_a_week() {
+    fn a_pause_is_expected_again_after_an_hour_a_day_or_a_week() {
+        let every = |step: usize, hours: std::ops::Range<u64>| -> Vec<u64> {
+            hours.flat_map(|hour| (hour * HOUR..(hour + 1) * HOUR).step_by(step * 60)).collect()
+        };
         let weekdays = |day| day % 7 < 5;
         let at_work: Vec<u64> = (8 * HOUR..18 * HOUR).step_by(300).collect();
         for (line, alarms, expected) in [
@@ -163,9 +255,44 @@ mod tests {
             ("0 3 * * 1-5", false_alarms(DAY, &[3 * HOUR], weekdays), &[7]),
             ("0 9,17 * * *", false_alarms(8 * HOUR, &[9 * HOUR, 17 * HOUR], |_| true), &[1]),
             ("*/5 8-17 * * 1-5", false_alarms(300, &at_work, weekdays), &[1, 7]),
+            // Each pause is new once: in the first hour, the first night, the first weekend.
+            ("*/7 * * * *", false_alarms(240, &every(7, 0..24), |_| true), &[0; 8]),
+            ("*/45 * * * *", false_alarms(900, &every(45, 0..24), |_| true), &[0]),
+            (
+                "*/7 8-17 * * 1-5",
+                false_alarms(240, &every(7, 8..18), weekdays),
+                &[0, 0, 0, 0, 0, 0, 0, 0, 1, 7],
+            ),
         ] {
             assert_eq!(alarms, expected, "{line}");
         }
+    }
+
+    fn record(before: Option<&TickRecord>, period: u64, requested_at: u64) -> TickRecord {
+        let period = Period::new(Duration::from_secs(period));
+        let (tick, schedule) = LearnedSchedule::after(before, period, requested_at * 1000);
+        TickRecord {
+            tick,
+            command: Fingerprint::default(),
+            holder: Holder::default(),
+            schedule,
+            failed: false,
+        }
+    }
+
+    #[test]
+    fn an_outage_that_did_not_come_again_is_not_expected_every_hour() {
+        let minutes = [0].into_iter().chain((30..=120).step_by(5));
+        let last = minutes.fold(None, |last, minute| Some(record(last.as_ref(), 300, DAY + minute * 60)));
+        assert_eq!(last.and_then(|last| last.next(None)), Some((DAY + 125 * 60) * 1000));
+    }
+
+    #[test]
+    fn a_run_that_splay_delays_is_not_overdue() {
+        let last = record(None, DAY, DAY);
+        let last = TickRecord { schedule: last.schedule.with_splay(Duration::from_secs(6 * HOUR)), ..last };
+        let is_overdue = |hours: u64| last.overdue((2 * DAY + hours * HOUR) * 1000, None, None).is_some();
+        assert!(!is_overdue(7) && is_overdue(8));
     }
 
     #[test]
@@ -187,9 +314,13 @@ mod tests {
         let wide = "𝄞".repeat(100);
         let holder = Holder::new(&wide, &wide, u32::MAX, &wide, None);
         let tick = Tick { requested_at: 1 << 41, phase: Some(1 << 41), steady: 4 };
-        let schedule = LearnedSchedule { period: Some(1 << 41), pauses: vec![(1 << 31, DAY); 14] };
+        let schedule = LearnedSchedule {
+            period: Some(1 << 41),
+            pauses: vec![(1 << 31, DAY); 14],
+            ..LearnedSchedule::default()
+        };
         let command = Fingerprint::of(&[&b"report"[..]].into_iter());
-        let text = TickRecord { tick, command, holder, schedule }.text();
+        let text = TickRecord { tick, command, holder, schedule, failed: true }.text();
         assert!(text.len() <= LONGEST_RECORD && text.len() > LONGEST_RECORD - 30, "{}", text.len());
         assert!(serde_json::from_str::<TickRecord>(&text).is_ok());
     }

@@ -7,6 +7,7 @@
 mod outcome;
 mod report;
 mod state;
+mod tick;
 mod waiting;
 
 use crate::child::{
@@ -16,8 +17,8 @@ use crate::cli::RunArgs;
 use crate::clock::BootTime;
 use crate::config::{RunConfig, Verbosity};
 use crate::exit_status::{Ending, ExitStatus, UserError};
-use crate::lease::{Record, Token};
-use crate::lock::{Acquisition, Held, LockOptions, Released, Renewer, RenewerFds, release};
+use crate::lease::{LearnedSchedule, Record, Tick, Token};
+use crate::lock::{Acquisition, Held, Released, Renewer, RenewerFds, release};
 use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, pause};
 use crate::threads;
 use anyhow::{Context, Result};
@@ -109,7 +110,7 @@ fn under_lock(
     let key = &options.slots[held.slot];
     shared.extend(held.lease);
     let (mut lock, mut report) = (LockState::new(held.lease), RunReport::new(config));
-    let started = environment(options, held).and_then(|additions| {
+    let started = environment(config, held).and_then(|additions| {
         // These signals came before the job existed: it gets them first.
         prepared.start(&additions, signals.take_all()).map_err(refused)
     });
@@ -184,7 +185,7 @@ fn hear(renewer: &Renewer, lock: &mut LockState, report: &RunReport<'_>) {
     }
 }
 
-/// The records to store in Redis: how the run ended, and whether it finished the `--once-per` tick, so that other hosts
+/// The records to store in Redis: how the run ended, and whether it finished its tick, so that other hosts
 /// skip it.
 fn records(config: &RunConfig, held: &Held, lock: &LockState, end: End) -> Option<RunRecords> {
     if !config.keeps_records || held.joined {
@@ -193,9 +194,11 @@ fn records(config: &RunConfig, held: &Held, lock: &LockState, end: End) -> Optio
     let how = outcome::recorded_end(end, lock);
     let holder = held.value.holder().clone();
     let counts = outcome::completes_tick(end, lock);
+    let with_splay =
+        |(tick, schedule): (Tick, LearnedSchedule)| (tick, schedule.with_splay(config.ticks.splay));
     let tick_record = config.options.period().filter(|_| counts).map(|period| FinishedTick {
         command: config.fingerprint,
-        ticks: held.ticks.clone(),
+        ticks: held.ticks.iter().cloned().map(|tick| tick.map(with_splay)).collect(),
         period,
     });
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -208,7 +211,8 @@ fn records(config: &RunConfig, held: &Held, lock: &LockState, end: End) -> Optio
 }
 
 /// The variables added to the job's environment. The first is unique to this run, and identifies the job's processes.
-fn environment(options: &LockOptions, held: &Held) -> Result<Vec<CString>> {
+fn environment(config: &RunConfig, held: &Held) -> Result<Vec<CString>> {
+    let options = &config.options;
     let mut entries = vec![
         ("TOKEN", held.value.token().to_string().into_bytes()),
         ("KEY", options.key().as_bytes().to_vec()),
@@ -220,6 +224,9 @@ fn environment(options: &LockOptions, held: &Held) -> Result<Vec<CString>> {
     }
     if options.slots.len() > 1 {
         entries.push(("SLOT", (held.slot + 1).to_string().into_bytes()));
+    }
+    if let Some((schedule, tick)) = config.scheduled() {
+        entries.push(("TICK", schedule.show(tick.at).into_bytes()));
     }
     let entry = |(name, value): (&str, Vec<u8>)| {
         CString::new([b"REDLOCK_RUN_", name.as_bytes(), b"=", &value].concat())

@@ -1,15 +1,14 @@
 //! What a run prints while it waits for its lock, and how it ends if it does not get it.
 
+use super::tick::{tell_done, tell_if_late};
 use crate::child::was_started_by;
 use crate::config::{RunConfig, Verbosity};
 use crate::duration::show;
 use crate::escape::{escape, quote};
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Newest, SideKey, TickRecord};
+use crate::lease::{Newest, SideKey};
 use crate::lock::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
-use crate::messages::{
-    fault, held, held_by, hint, holder, no_expiry, no_redis_named, status, tick_is_done, tick_of_another,
-};
+use crate::messages::{fault, held, held_by, hint, holder, no_expiry, no_redis_named, status};
 use crate::node::{Busy, Fault};
 use crate::stderr::{self, say};
 use nix::unistd::{getpgrp, tcgetpgrp};
@@ -75,7 +74,7 @@ impl<'a> Waiting<'a> {
         if self.config.verbosity == Verbosity::Quiet {
             return;
         }
-        if self.config.by_hand {
+        if self.config.ticks.by_hand {
             say(
                 "--once-per is ignored on a terminal: the command runs now, and the scheduled run still takes place",
             );
@@ -170,7 +169,7 @@ impl<'a> Waiting<'a> {
             NotAcquired::Interrupted => signal.map_or(ExitStatus::Bug.into(), Ending::Signal),
             NotAcquired::Busy(busy) => self.tell_busy(&busy),
             NotAcquired::Done(tick_record, requested_at) => {
-                tell_done(self.config, &tick_record, requested_at)
+                tell_done(self.config, &tick_record, requested_at).into()
             }
             NotAcquired::Outdated(newest) => tell_outdated(self.config, &newest),
             NotAcquired::Fault(fault) => self.give_up(&fault),
@@ -187,6 +186,7 @@ impl<'a> Waiting<'a> {
     }
 
     fn tell_acquired(&self, held: &Held) {
+        tell_if_late(self.config);
         if self.config.verbosity == Verbosity::Verbose {
             let fencing = held.fencing.map(|token| format!(", fencing token {token}")).unwrap_or_default();
             let (key, waited, token) = (self.config.options.key(), show(self.waited()), held.value.token());
@@ -202,7 +202,7 @@ impl<'a> Waiting<'a> {
             say(&format!("lock {key} is held by pid {pid}, which started this command\n{hint}"));
             return ExitStatus::Config.into();
         }
-        // With --once-per, a busy lock is no error: another host is running the job. A key without
+        // For a tick, a busy lock is no error: another host is running the job. A key without
         // expiry, however, would block every tick.
         let is_expected = config.options.period().is_some() && busy.expires_in.is_some();
         let silent = config.conflict == 0 || is_expected && !std::io::stderr().is_terminal();
@@ -254,31 +254,6 @@ fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
     let holder = busy.occupant.holder()?;
     (holder.host() == options.holder.host() && was_started_by(holder.pid, options.key().as_bytes()))
         .then_some(holder.pid)
-}
-
-/// Reports that another run has already completed this tick, and returns the exit status.
-fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) -> Ending {
-    let Some(period) = config.options.period() else { return ExitStatus::Bug.into() };
-    let (ours, theirs) = (&config.options.holder, &tick_record.holder);
-    let differs = tick_record.command.differs_from(config.fingerprint);
-    // If another host ran the same program with other arguments, assume the same crontab line: it may contain
-    // $(hostname), or a change is being rolled out. If this host did, two lines share the key and one would never run.
-    let same_program =
-        ours.runs_same_program(theirs) && !tick_record.command.runs_another_script(config.fingerprint);
-    if differs && (!same_program || ours.host() == theirs.host()) {
-        say(&tick_of_another(config.options.key(), ours, tick_record, same_program));
-        return ExitStatus::Config.into();
-    }
-    let verbose = config.verbosity == Verbosity::Verbose;
-    if let Some(text) = tick_is_done(tick_record, requested_at, period, verbose)
-        .filter(|_| config.verbosity > Verbosity::Quiet)
-    {
-        say(&text);
-        if differs {
-            say(&hint("the arguments differ between hosts"));
-        }
-    }
-    ExitStatus::Success.into()
 }
 
 /// A newer run of `--newest` was started before this one.

@@ -211,8 +211,7 @@ fn version_prints_a_constant_name() {
 
 #[test]
 fn the_fast_path_agrees_with_clap_on_every_line_it_accepts() {
-    let options =
-        "-k --key -t --ttl -w --wait -E --slots -u --url -n --nonblock -q --quiet --no-guard -v --key=a";
+    let options = "-k --key -t --ttl -w --wait -E --slots --schedule -u --url -n --nonblock -q --quiet --no-guard -v --key=a";
     let options: Vec<&str> = options.split(' ').collect();
     let values = ["job", "", "a b", "a,b", "=1", "status", "help", "5", "-", "-5", "--"];
     let (mut rng, mut parsed) = (Rng::new(19, 0), 0);

@@ -2,6 +2,8 @@
 
 /// Acquiring a free lock.
 mod acquire;
+/// The ticks of `--schedule`, in simulated time.
+mod computed_ticks;
 /// Mutual exclusion under load.
 mod contention;
 /// The job is dead before its lease expires, in repeated trials.
@@ -36,7 +38,9 @@ mod release;
 mod renewal;
 /// The number of round trips per run.
 mod round_trips;
-/// Which tick a run belongs to, in simulated time.
+/// Real runs with `--schedule`.
+mod scheduled_runs;
+/// Which tick a run of `--once-per` belongs to, in simulated time.
 pub(crate) mod schedules;
 /// A majority of independent servers.
 mod several_nodes;

@@ -162,7 +162,7 @@ impl<F: FnMut(Period, Option<&TickRecord>, u64) -> Option<TickRecord>> Rule for 
 
 fn record((tick, schedule): (Tick, LearnedSchedule)) -> TickRecord {
     static HOLDER: LazyLock<Holder> = LazyLock::new(|| Holder::new("u", "h", 1, "p", None));
-    TickRecord { tick, command: Fingerprint::default(), holder: HOLDER.clone(), schedule }
+    TickRecord { tick, command: Fingerprint::default(), holder: HOLDER.clone(), schedule, failed: false }
 }
 
 /// A model of the rule in `conditions.lua`.
@@ -248,6 +248,7 @@ fn the_script_decides_as_the_model_does() {
             command: Fingerprint::default(),
             holder: holder.clone(),
             schedule: LearnedSchedule::default(),
+            failed: false,
         });
         let tick_record = tick_record.map(|tick_record| serde_json::to_string(&tick_record).expect("JSON"));
         match tick_record {

@@ -3,12 +3,14 @@
 use super::inspect::Busy;
 use super::script::{ACQUIRE, CONDITIONS, KeyNames, LEASE, call, tokens};
 use super::{Request, TO_HOLD, text, worded};
+use crate::calendar::in_utc;
 use crate::duration::millis;
 use crate::lease::{
-    Condition, Key, LearnedSchedule, LockValue, Newest, Occupant, OuterRuns, SideKey, Tick, TickRecord, Token,
+    Condition, Key, LearnedSchedule, LockValue, Newest, Occupant, OuterRuns, SideKey, Tick, TickRecord,
+    Token, moment,
 };
 use crate::node::connection::Effect;
-use crate::node::fault::Fault;
+use crate::node::fault::{Fault, FaultKind};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
@@ -36,6 +38,10 @@ impl Request for Acquire<'_> {
         let mut cmd = call(&script, self.key, &tokens(self.token, self.outer_runs), &wanted, names);
         cmd.arg(millis(self.ttl)).arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
         match self.condition {
+            Some(Condition::Schedule(tick)) => {
+                let [age, near, lead] = [self.age, tick.near(), tick.lead()].map(millis);
+                cmd.arg("schedule").arg(&[age, tick.at, near, lead, tick.coming.schedule]).take()
+            }
             Some(Condition::OncePer(period)) => {
                 cmd.arg("once_per").arg(&[self.age, period.length(), period.apart()].map(millis)).take()
             }
@@ -50,14 +56,12 @@ impl Request for Acquire<'_> {
         match worded(&reply)? {
             (b"taken", [fencing, requested_at, tick_record]) => {
                 let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
-                let tick = |period| {
-                    Some(LearnedSchedule::after(
-                        before.as_ref(),
-                        period,
-                        text(requested_at).ok()?.parse().ok()?,
-                    ))
-                };
-                let tick = self.condition.and_then(Condition::period).and_then(tick);
+                let (before, requested_at) = (before.as_ref(), text(requested_at)?.parse().ok());
+                let tick = self.condition.zip(requested_at).and_then(|(condition, at)| match condition {
+                    Condition::Schedule(tick) => Some(LearnedSchedule::computed(before, tick, at)),
+                    Condition::OncePer(period) => Some(LearnedSchedule::after(before, period, at)),
+                    Condition::Newest(_) => None,
+                });
                 Ok(Grant::Taken { fencing: text(fencing)?.parse().ok(), tick })
             }
             (b"joined", [token]) => {
@@ -68,6 +72,22 @@ impl Request for Acquire<'_> {
                     Busy { occupant: Occupant::Data(kind), .. } => Err(Fault::not_a_lock(self.key, &kind)),
                     busy => Ok(Grant::Busy(Busy { wakes: *wakes == 1, ..busy })),
                 }
+            }
+            (b"nested", []) => {
+                let text = format!(
+                    "--schedule cannot record its tick under lock {}, which this run shares",
+                    self.key
+                );
+                let hint = "give --schedule to the outer run, or give this one a key of its own";
+                Err(Fault::new(FaultKind::Misconfigured, text).with_hint(hint))
+            }
+            (b"ahead", [Value::Int(now)]) => {
+                let Some(Condition::Schedule(tick)) = self.condition else { return Err(Fault::unexpected()) };
+                let [theirs, ours] =
+                    [now.unsigned_abs(), tick.start + millis(self.age)].map(|at| in_utc(moment(at)));
+                let text =
+                    format!("its clock says {theirs}, this host's clock {ours}: the tick has not come");
+                Err(Fault::new(FaultKind::Misconfigured, text).with_hint("set the clock that is wrong"))
             }
             (b"free", []) => Ok(Grant::Free),
             (b"foreign", [what]) if text(what)? == "fence" => {
@@ -104,7 +124,7 @@ pub enum Grant {
     Taken {
         /// `None` if fencing tokens are turned off.
         fencing: Option<u64>,
-        /// With `--once-per`: the tick and schedule to store on this node when the run completes.
+        /// For a tick: the tick and schedule to store on this node when the run completes.
         tick: Option<(Tick, LearnedSchedule)>,
     },
     /// The outer run with this token shares the lock with us.

@@ -63,7 +63,7 @@ impl Request for Release<'_> {
 pub struct RunRecords {
     /// `None` if redlock-run was killed: the script then builds the record from the lock's value.
     pub record: Option<Record>,
-    /// Set if the run completed a tick of `--once-per`.
+    /// Set if the run completed a tick.
     pub tick_record: Option<FinishedTick>,
 }
 
@@ -73,14 +73,18 @@ impl RunRecords {
         let FinishedTick { command, ticks, period } = self.tick_record.as_ref()?;
         // If this node returned no tick at acquisition, use another node's.
         let (tick, schedule) = ticks.get(index).into_iter().chain(ticks).flatten().next()?.clone();
-        let holder = self.record.as_ref()?.holder.clone();
-        Some((TickRecord { tick, command: *command, holder, schedule }.text(), millis(period.memory())))
+        let record = self.record.as_ref()?;
+        let (holder, failed) = (record.holder.clone(), !record.is_success());
+        Some((
+            TickRecord { tick, command: *command, holder, schedule, failed }.text(),
+            millis(period.memory()),
+        ))
     }
 
     /// The corrected records for a run whose release found the lock lost; `None` if there is nothing to correct.
     pub fn lost(self) -> Option<Self> {
         let record = self.record.filter(|record| record.end != RunEnd::Lost(true))?;
-        Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), tick_record: None })
+        Some(Self { record: Some(Record { end: RunEnd::Lost(true), ..record }), ..self })
     }
 }
 

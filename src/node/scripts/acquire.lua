@@ -3,12 +3,14 @@
 -- {'taken', fencing token or '', request time of the run or '', previous tick record or ''}
 -- {'joined', token of the outer run}
 -- {'busy', type of the key, PTTL, shown(), 1 if a release can wake us}
+-- {'nested'}: an outer run holds the lock, and ours could not record its tick
 -- {'free'}: the request was only to join
 -- {'foreign', 'fence'}: another application's data is stored at K:fence
 -- The TTL is in ms. The value is '' to join only. The condition, if any, is the name of its function.
 local ttl, value, condition = ARGV[2], ARGV[3], ARGV[4]
 local outer = outer_holder()
 if outer then
+  if condition == 'schedule' then return {'nested'} end
   join()
   return lengthen(ttl) or {'joined', outer}
 end

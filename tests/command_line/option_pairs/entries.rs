@@ -11,6 +11,10 @@ use super::servers::FullPort;
 pub(super) const REFUSED: &[(&str, &str)] = &[
     ("--nonblock", "--wait"),
     ("--quiet", "--verbose"),
+    ("--schedule", "--once-per"),
+    ("--schedule", "--slots"),
+    ("--schedule", "--newest"),
+    ("--schedule", "--no-trace"),
     ("--once-per", "--slots"),
     ("--once-per", "--no-trace"),
     ("--newest", "--once-per"),
@@ -61,7 +65,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry("--time-limit", "1h", |scene| {
         scene.with("--time-limit", "100ms").finish("exec sleep 20").code() == Some(124)
     }),
-    entry("--kill-after", "100ms", |scene| {
+    entry("--kill-after", "3s", |scene| {
+        let scene = scene.with("--kill-after", "100ms");
         scene.holding("trap '' TERM; sleep 600 & trap - TERM").is_some_and(|mut run| {
             run.signal(SIGTERM);
             scene.soon(|| run.status().is_some())
@@ -78,14 +83,16 @@ pub(super) const ENTRIES: &[Entry] = &[
             scene.soon(|| run.stdout_so_far().contains("USR1"))
         })
     }),
+    entry("--schedule", "0 0 29 2 *", runs_once).nested(Nested::IsRefused),
     entry("--once-per", "1h", runs_once).nested(Nested::HasNone),
     entry("--splay", "20ms", |scene| {
-        // One delay in thirty million is shorter than the time that is watched.
-        let run = scene.with("--once-per", "1000d").with("--splay", "250d");
+        // Hardly one delay in a million is shorter than the time that is watched.
+        let scene = if scene.has("--schedule") { scene } else { scene.with("--once-per", "1000d") };
+        let run = scene.with("--splay", "250d");
         let started = run.spawn("echo ran");
         run.never(|| !(started.stdout_so_far() + &started.stderr_so_far()).is_empty())
     })
-    .needs(Needs::OneOf(&["--once-per"])),
+    .needs(Needs::OneOf(&["--once-per", "--schedule"])),
     entry("--newest", "10", |scene| {
         let newer_ran = scene.finish("echo ran").stdout_text() == "ran\n";
         let older = scene.with("--newest", "5").finish("echo ran");
@@ -150,7 +157,6 @@ pub(super) enum Needs {
 #[derive(Clone, Copy)]
 pub(super) enum Nested {
     HasEffect,
-    #[allow(dead_code)]
     IsRefused,
     /// docs/options.md must list it.
     HasNone,

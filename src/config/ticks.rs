@@ -1,0 +1,125 @@
+//! The options for one run per tick: `--schedule`, `--once-per` and `--splay`.
+
+use super::values::{Result, bare, exclude, option_duration, optional_duration, variable};
+use super::zone::zone;
+use crate::cli::RunArgs;
+use crate::clock::since_start;
+use crate::duration::{self, DurationError, millis, show};
+use crate::escape::quote;
+use crate::exit_status::{contradiction, usage};
+use crate::lease::{Condition, Expression, ExpressionError, Period, Schedule};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, SystemTime};
+
+/// With a shorter period, a late host looks like the next scheduled run.
+const SHORTEST_PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub struct Ticks {
+    pub(super) condition: Option<Condition>,
+    /// Set with `--schedule`.
+    pub schedule: Option<Schedule>,
+    /// The longest random delay before the first attempt. The run stays within its tick.
+    pub splay: Duration,
+    /// `--once-per` is ignored, since the line was typed on a terminal: a manual run must not replace the scheduled one.
+    pub by_hand: bool,
+}
+
+impl Ticks {
+    pub(super) fn new(args: &RunArgs) -> Result<Self> {
+        let splay = optional_duration("--splay", args.splay.as_deref())?;
+        let others = [
+            ("--no-trace", args.no_trace),
+            ("--slots", args.slots.is_some()),
+            ("--newest", args.newest.is_some()),
+        ];
+        match (args.schedule.as_deref(), args.once_per.as_deref()) {
+            (Some(text), once_per) => {
+                exclude("--schedule", &[&[("--once-per", once_per.is_some())], &others[..]].concat())?;
+                Self::scheduled(text, splay.unwrap_or_default())
+            }
+            (None, Some(text)) => {
+                let period = period(text)?;
+                exclude("--once-per", &others)?;
+                Self::once_per(period, splay.unwrap_or_default())
+            }
+            (None, None) if splay.is_some() => Err(contradiction("--splay without --once-per or --schedule")
+                .hint("add --schedule, or every host still runs the command, only at a different time")),
+            (None, None) => Ok(Self::default()),
+        }
+    }
+
+    fn scheduled(text: &OsStr, splay: Duration) -> Result<Self> {
+        let wrong = |error: ExpressionError| {
+            usage(format!("--schedule {}: {error}", quote(text.as_bytes()))).hint(match error {
+                ExpressionError::Days => {
+                    "list the days, as in 1-31/2: a day then counts if either field has it"
+                }
+                _ => "the five time fields of the crontab line, in quotes, as in --schedule '0 3 * * 1-5'",
+            })
+        };
+        let expression = Expression::parse(&bare(text).to_string_lossy()).map_err(wrong)?;
+        let zone = zone(expression.zone.as_deref())?;
+        let schedule = expression.in_zone(zone);
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let tick = schedule.tick_of(millis(now.saturating_sub(since_start())), splay).map_err(wrong)?;
+        let splay = splay.min(tick.time_left() / 4);
+        Ok(Self {
+            condition: Some(Condition::Schedule(tick)),
+            schedule: Some(schedule),
+            splay,
+            by_hand: false,
+        })
+    }
+
+    fn once_per(period: Period, splay: Duration) -> Result<Self> {
+        if is_typed() {
+            return Ok(Self { by_hand: true, ..Self::default() });
+        }
+        let longest = period.length() / 4;
+        if splay > longest {
+            return Err(contradiction(format!(
+                "--splay: at most {} (a quarter of the period)",
+                show(longest)
+            ))
+            .hint("with a longer delay the job could run into the next tick"));
+        }
+        Ok(Self { condition: Some(Condition::OncePer(period)), splay, ..Self::default() })
+    }
+
+    /// How long a run waits after its `delay`, to take over if the host that runs this tick dies: until the next tick.
+    pub(super) fn wait(&self, delay: Duration) -> Option<Duration> {
+        match self.condition? {
+            Condition::Schedule(tick) => Some(tick.time_left().saturating_sub(delay)),
+            condition => condition.period().map(Period::length),
+        }
+    }
+}
+
+fn period(text: &OsStr) -> Result<Period> {
+    let is_month = |unit: &str| unit == "M" || unit.to_lowercase().starts_with("mo");
+    let length =
+        option_duration("--once-per", text).map_err(|error| match text.to_str().map(duration::parse) {
+            Some(Err(DurationError::UnknownUnit(unit))) if is_month(&unit) => error
+                .hint("the shortest month is 28d, and 30d would skip March; or use --schedule '0 3 1 * *'"),
+            _ => error,
+        })?;
+    if length < SHORTEST_PERIOD {
+        return Err(
+            usage("--once-per: a period is one second at least").hint("as in --once-per 5m for */5 * * * *")
+        );
+    }
+    Ok(Period::new(length))
+}
+
+/// Whether the command was typed in an interactive shell. Having a terminal is not enough: CI jobs have one, and so do
+/// cron jobs in a container with `tty: true`. But a shell puts each command line in a new foreground process group.
+/// Cron jobs are never in the foreground, and CI jobs stay in the session leader's group. So does the leader itself,
+/// as under `docker exec -t` or `ssh -tt`.
+fn is_typed() -> bool {
+    let group = nix::unistd::getpgrp();
+    let has_terminal = nix::unistd::tcgetpgrp(std::io::stdin()).is_ok_and(|foreground| foreground == group);
+    let is_in_leaders_group = nix::unistd::getsid(None) == Ok(group);
+    has_terminal && !is_in_leaders_group && variable("CI").is_none()
+}

@@ -1,0 +1,229 @@
+//! `--schedule`: the ticks of a crontab expression in a time zone. Days and summer time follow vixie cron.
+//!
+//! A start belongs to the latest tick that the host's clock has reached, since that clock has fired the job. Times are
+//! milliseconds since 1970.
+
+use super::fingerprint::hash;
+use super::{Period, Tick};
+use crate::duration::millis;
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A start this long before a tick already belongs to it: a scheduler's clock may be a little ahead of the job's.
+const EARLY: u64 = 10_000;
+
+/// A tick may be at least this far ahead of a server's clock.
+const LEAST_LEAD: Duration = Duration::from_secs(300);
+
+const FIELDS: [&str; 5] = ["minute", "hour", "day of the month", "month", "day of the week"];
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExpressionError {
+    #[error("an expression has five fields, not {0}")]
+    Fields(usize),
+    #[error("not one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly and @annually")]
+    Nickname,
+    #[error("the {0} cannot be read, or is out of range")]
+    Field(&'static str),
+    #[error(
+        "cron and Kubernetes disagree on the days when one day field begins with */ and the other is not *"
+    )]
+    Days,
+    #[error("this date never comes")]
+    Never,
+}
+
+/// The value of `--schedule`, before its zone is looked up.
+#[derive(Debug)]
+pub struct Expression {
+    cron: Cron,
+    /// What follows `CRON_TZ=` or `TZ=`.
+    pub zone: Option<String>,
+    hash: u64,
+}
+
+impl Expression {
+    pub fn parse(text: &str) -> Result<Self, ExpressionError> {
+        let mut fields: Vec<&str> = text.split_whitespace().collect();
+        let zone = fields.first().and_then(|word| word.strip_prefix("CRON_TZ=").or(word.strip_prefix("TZ=")));
+        fields.drain(..usize::from(zone.is_some()));
+        let cron = match fields[..] {
+            [name] if name.starts_with('@') => {
+                parse(name, name.eq_ignore_ascii_case("@hourly")).ok_or(ExpressionError::Nickname)?
+            }
+            [minute, hour, day, month, weekday] => five_fields([minute, hour, day, month, weekday])?,
+            _ => return Err(ExpressionError::Fields(fields.len())),
+        };
+        let named = zone.map(|zone| format!("CRON_TZ={zone} ")).unwrap_or_default();
+        let hash = hash(std::iter::once((named + &fields.join(" ")).as_bytes()));
+        Ok(Self { cron, zone: zone.map(Into::into), hash })
+    }
+
+    pub fn in_zone(self, zone: TimeZone) -> Schedule {
+        Schedule { cron: self.cron, zone, hash: self.hash }
+    }
+}
+
+fn five_fields(fields: [&str; 5]) -> Result<Cron, ExpressionError> {
+    let [minute, hour, day, _, weekday] = fields;
+    let follows_the_clock = minute.starts_with('*') || hour.starts_with('*');
+    let whole = || parse(&fields.join(" "), follows_the_clock);
+    let cron = fields.iter().all(|field| has_crons_syntax(field)).then(whole).flatten().ok_or_else(|| {
+        let is_valid = |at: usize| {
+            let alone: [&str; 5] = std::array::from_fn(|other| if other == at { fields[at] } else { "*" });
+            has_crons_syntax(fields[at]) && parse(&alone.join(" "), true).is_some()
+        };
+        ExpressionError::Field(FIELDS[(0..4).find(|at| !is_valid(*at)).unwrap_or(4)])
+    })?;
+    let is_disputed = |one: &str, other: &str| one.starts_with("*/") && other != "*" && other != "?";
+    if is_disputed(day, weekday) || is_disputed(weekday, day) { Err(ExpressionError::Days) } else { Ok(cron) }
+}
+
+/// Numbers and three-letter names. croner also knows `L`, `W`, `#` and `+`, which no cron would start a job by.
+fn has_crons_syntax(field: &str) -> bool {
+    let is_name = |word: &str| word.len() == 3 && word.bytes().all(|byte| byte.is_ascii_alphabetic());
+    field
+        .split(['*', '?', '/', ',', '-'])
+        .all(|word| is_name(word) || word.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// When the clocks change, a job that `follows_the_clock` runs at the times that they show. Any other runs once for each
+/// of its times, also for one that is skipped or repeated.
+fn parse(text: &str, follows_the_clock: bool) -> Option<Cron> {
+    let rule = if follows_the_clock { FixedTimeRule::default() } else { FixedTimeRule::All };
+    let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
+    // Kubernetes reads `5/10` as `5-59/10`.
+    parser.sloppy_ranges(true).fixed_time_rule(rule).build().parse(text).ok()
+}
+
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    cron: Cron,
+    zone: TimeZone,
+    hash: u64,
+}
+
+impl Schedule {
+    /// The tick of a process that started at `start`, by its host's clock. `splay` is the longest delay that is wanted.
+    pub fn tick_of(&self, start: u64, splay: Duration) -> Result<ScheduledTick, ExpressionError> {
+        let find = || {
+            let at = self.latest(start + EARLY)?;
+            let (before, next) = (self.latest(at.checked_sub(1)?)?, self.after(at)?);
+            let then = self.after(next)?;
+            let splay = splay.min(Duration::from_millis(then - next) / 4);
+            let grace = millis(apart((next - at).min(then - next)) + splay);
+            Some(ScheduledTick {
+                start,
+                before,
+                at,
+                coming: ComingTicks { schedule: self.hash, next, then, grace },
+            })
+        };
+        find().ok_or(ExpressionError::Never)
+    }
+
+    pub fn is_tick(&self, time: u64) -> bool {
+        self.latest(time) == Some(time)
+    }
+
+    /// RFC 3339 with the zone's offset: `2027-01-08T03:00:00+01:00`.
+    pub fn show(&self, time: u64) -> String {
+        self.zoned(time).map(|time| time.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string()).unwrap_or_default()
+    }
+
+    /// The zone's name, or else its abbreviation at `time`.
+    pub fn zone_at(&self, time: u64) -> String {
+        let abbreviation = || self.zoned(time).map(|time| time.strftime("%Z").to_string());
+        self.zone.iana_name().map(Into::into).or_else(abbreviation).unwrap_or_default()
+    }
+
+    /// The latest tick at or before `time`.
+    fn latest(&self, time: u64) -> Option<u64> {
+        since_1970(&self.cron.find_previous_occurrence(&self.zoned(time)?, true).ok()?)
+    }
+
+    fn after(&self, time: u64) -> Option<u64> {
+        since_1970(&self.cron.find_next_occurrence(&self.zoned(time)?, false).ok()?)
+    }
+
+    /// Cuts `time` to whole seconds.
+    fn zoned(&self, time: u64) -> Option<ZonedDateTime> {
+        Some(Timestamp::from_second((time / 1000).cast_signed()).ok()?.to_zoned_datetime(self.zone.clone()))
+    }
+}
+
+fn since_1970(time: &ZonedDateTime) -> Option<u64> {
+    time.timestamp().as_millisecond().try_into().ok()
+}
+
+fn apart(gap: u64) -> Duration {
+    Period::new(Duration::from_millis(gap)).apart()
+}
+
+/// The tick that a run is for, and its neighbours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScheduledTick {
+    /// When the process started, by the host's clock.
+    pub start: u64,
+    before: u64,
+    pub at: u64,
+    pub coming: ComingTicks,
+}
+
+impl ScheduledTick {
+    /// The time from this tick to the next.
+    pub const fn period(self) -> Period {
+        Period::new(Duration::from_millis(self.coming.next - self.at))
+    }
+
+    /// A run of another schedule counts for this tick if it was requested at most this long before it.
+    pub fn near(self) -> Duration {
+        apart((self.at - self.before).min(self.coming.next - self.at))
+    }
+
+    /// How far the tick may be ahead of a server's clock. A host that is further ahead would use up ticks to come.
+    pub fn lead(self) -> Duration {
+        self.near().max(LEAST_LEAD)
+    }
+
+    /// From the start of the process to the next tick.
+    pub const fn time_left(self) -> Duration {
+        Duration::from_millis(self.coming.next - self.start)
+    }
+
+    /// How long after the tick the process started, if that is more than is usual.
+    pub fn lateness(self) -> Option<Duration> {
+        self.start.checked_sub(self.at).filter(|late| *late > self.coming.grace).map(Duration::from_millis)
+    }
+
+    /// What `--once-per` needs in the record of a run that was requested at `requested_at`, by a server's clock: it skips
+    /// its runs until shortly before the next tick, and expects one then.
+    pub(super) fn for_once_per(self, requested_at: u64) -> (Tick, u64) {
+        let phase = Some(self.coming.next - millis(self.period().apart()));
+        (Tick { requested_at, phase, steady: 0 }, self.coming.next.saturating_sub(requested_at).max(1))
+    }
+}
+
+/// What a tick record says of the ticks to come, so that `status` needs neither expression nor zone.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ComingTicks {
+    /// A hash of the expression. Scripts expect `next` right behind it.
+    pub schedule: u64,
+    pub next: u64,
+    /// The tick after the next.
+    pub then: u64,
+    /// How long after a tick its run may start.
+    pub grace: u64,
+}
+
+impl ComingTicks {
+    /// The tick whose run is missing if none has been completed `grace` after it. A job that runs now, or a run that
+    /// `began` for the next tick, has time until the one after.
+    pub const fn awaited(self, is_running: bool, began: u64) -> u64 {
+        if is_running || began.saturating_add(EARLY) >= self.next { self.then } else { self.next }
+    }
+}

@@ -1,0 +1,97 @@
+//! What a run of `--schedule` or `--once-per` says about its tick, and how it ends if the tick is done.
+
+use crate::config::{RunConfig, Verbosity};
+use crate::duration::show;
+use crate::escape::{escape, quote};
+use crate::exit_status::ExitStatus;
+use crate::lease::{Schedule, ScheduledTick, TickRecord};
+use crate::messages::{hint, tick_is_done, tick_of_another};
+use crate::stderr::say;
+use std::io::IsTerminal;
+
+/// Reports that another run has already completed this tick, and returns the exit status.
+pub(super) fn tell_done(config: &RunConfig, tick_record: &TickRecord, requested_at: u64) -> ExitStatus {
+    let (ours, theirs) = (&config.options.holder, &tick_record.holder);
+    let differs = tick_record.command.differs_from(config.fingerprint);
+    // If another host ran the same program with other arguments, assume the same crontab line: it may contain
+    // $(hostname), or a change is being rolled out. If this host did, two lines share the key and one would never run.
+    let same_program =
+        ours.runs_same_program(theirs) && !tick_record.command.runs_another_script(config.fingerprint);
+    if differs && (!same_program || ours.host() == theirs.host()) {
+        let option = if config.scheduled().is_some() { "--schedule" } else { "--once-per" };
+        say(&tick_of_another(config.options.key(), ours, tick_record, same_program, option));
+        return ExitStatus::Config;
+    }
+    let verbose = config.verbosity == Verbosity::Verbose;
+    let (text, status) = match (config.scheduled(), config.options.period()) {
+        (Some((schedule, tick)), _) => {
+            // Status 0 would turn a retry green, and let `&& curl …` report a success.
+            let status = if tick_record.failed { ExitStatus::Busy } else { ExitStatus::Success };
+            (
+                in_another_zone(schedule, tick, tick_record)
+                    .or_else(|| who_ran(schedule, tick, tick_record, verbose)),
+                status,
+            )
+        }
+        (None, Some(period)) => {
+            (tick_is_done(tick_record, requested_at, period, verbose), ExitStatus::Success)
+        }
+        (None, None) => return ExitStatus::Bug,
+    };
+    if let Some(text) = text.filter(|_| config.verbosity > Verbosity::Quiet) {
+        say(&text);
+        if differs {
+            say(&hint("the arguments differ between hosts"));
+        }
+    }
+    status
+}
+
+/// The same expression has given another host other ticks.
+fn in_another_zone(schedule: &Schedule, tick: ScheduledTick, tick_record: &TickRecord) -> Option<String> {
+    let theirs = tick_record.schedule.coming.filter(|theirs| theirs.schedule == tick.coming.schedule)?;
+    (!schedule.is_tick(theirs.next)).then(|| {
+        let (holder, next) = (escape(tick_record.holder.user_at_host.as_bytes()), schedule.show(theirs.next));
+        let zone = escape(schedule.zone_at(tick.at).as_bytes());
+        let fact = format!(
+            "nothing to do: {holder} has run this, and its next tick is {next}, which is none in {zone}"
+        );
+        let cure =
+            hint("hosts are in different time zones; add CRON_TZ=, as in --schedule 'CRON_TZ=UTC 0 3 * * *'");
+        format!("{fact}\n{cure}")
+    })
+}
+
+/// Only for a person: cron would mail it from every host.
+fn who_ran(
+    schedule: &Schedule,
+    tick: ScheduledTick,
+    tick_record: &TickRecord,
+    verbose: bool,
+) -> Option<String> {
+    (verbose || std::io::stderr().is_terminal()).then(|| {
+        let (program, holder) =
+            (quote(tick_record.holder.job()), escape(tick_record.holder.user_at_host.as_bytes()));
+        let how = if tick_record.failed { ", and failed" } else { "" };
+        let fact = format!(
+            "nothing to do: {program} was run by {holder} for the tick {}{how}",
+            schedule.show(tick.at)
+        );
+        format!("{fact}\n{}", hint("to run the command anyway, leave --schedule out"))
+    })
+}
+
+/// A start long after its tick makes up for an outage, or shows that expression or zone are not the scheduler's.
+pub(super) fn tell_if_late(config: &RunConfig) {
+    if let Some((schedule, tick)) = config.scheduled().filter(|_| config.verbosity > Verbosity::Quiet)
+        && let Some(late) = tick.lateness()
+    {
+        let (program, zone) =
+            (quote(config.options.holder.job()), escape(schedule.zone_at(tick.at).as_bytes()));
+        say(&format!(
+            "running {program} {} late, for the tick {} ({zone})",
+            show(late),
+            schedule.show(tick.at)
+        ));
+    }
+}

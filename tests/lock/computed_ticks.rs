@@ -1,0 +1,424 @@
+//! `--schedule` in simulated time: which tick a start belongs to, and whether it runs.
+//!
+//! The real scripts decide, on a real Redis. Starts in the past reach it as runs that have been waiting since then.
+//! `REDLOCK_TRIALS` sets how many ticks of each line are simulated at each change of the clocks; 100000 or more is the
+//! whole year.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+use redlock_run::clock::BootTime;
+use redlock_run::duration::millis;
+use redlock_run::lease::{
+    Condition, Expression, Fingerprint, Holder, Key, OuterRuns, Period, Record, RunEnd, Schedule,
+    ScheduledTick, TickRecord,
+};
+use redlock_run::node::{
+    Access, Acquire, Address, Fault, FaultKind, FinishedTick, Grant, Never, Nodes, Release, RunRecords,
+    Timeouts,
+};
+
+use crate::support::rng::Rng;
+use crate::support::{Server, in_parallel, trials};
+
+/// As rules, so that the tests need no zone data.
+const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
+const NEW_YORK: &str = "EST5EDT,M3.2.0,M11.1.0";
+/// Changes its clocks at midnight, and has its summer in January.
+const SANTIAGO: &str = "<-04>4<-03>,M9.1.6/24,M4.1.6/24";
+
+const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
+
+fn schedule(expression: &str, zone: &str) -> Schedule {
+    Expression::parse(expression).expect("an expression").in_zone(TimeZone::posix(zone).expect("a rule"))
+}
+
+/// Reads `2027-01-08 03:00`, in Berlin unless it ends with an offset.
+fn time(text: &str) -> u64 {
+    let in_berlin = || TimeZone::posix(BERLIN).and_then(|zone| zone.to_timestamp(text.parse()?));
+    text.parse::<Timestamp>().or_else(|_| in_berlin()).expect("a time").as_millisecond().cast_unsigned()
+}
+
+fn tick_of(schedule: &Schedule, start: u64) -> ScheduledTick {
+    schedule.tick_of(start, Duration::ZERO).expect("a tick")
+}
+
+fn now() -> u64 {
+    millis(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970"))
+}
+
+/// The ticks from `from` up to `until`, as the program finds them.
+fn ticks(schedule: &Schedule, from: u64, until: u64) -> Vec<u64> {
+    let next = |at: &u64| Some(tick_of(schedule, *at).coming.next);
+    std::iter::successors(next(&(from - MINUTE)), next).take_while(|at| *at < until).collect()
+}
+
+/// One lock on a Redis, and runs whose jobs take no time.
+struct Fleet {
+    server: Server,
+    nodes: Nodes,
+    /// The record that the last run has stored.
+    record: Option<TickRecord>,
+}
+
+impl Fleet {
+    fn new() -> Self {
+        let server = Server::start();
+        let address = Address::parse(&server.url()).expect("a valid address");
+        let timeouts = Timeouts { connect: Duration::from_secs(20), command: Duration::from_secs(20) };
+        Self { server, nodes: Nodes::new(vec![Access::plain(address)], timeouts), record: None }
+    }
+
+    /// Whether a run that starts at `start`, by the clock of Redis, runs its job.
+    fn try_to_run(&mut self, condition: Condition, start: u64) -> Result<bool, Fault> {
+        let (key, outer_runs) = (Key::new("job".into()).expect("a key"), OuterRuns::default());
+        let holder = Holder::new("u", "h", 1, "p", None);
+        let value = holder.new_attempt(SystemTime::now());
+        let (token, ttl, age) =
+            (value.token(), Duration::from_secs(600), Duration::from_millis(now() - start));
+        let acquire = Acquire {
+            key: &key,
+            token,
+            value: Some(value),
+            ttl,
+            outer_runs: &outer_runs,
+            condition: Some(condition),
+            age,
+        };
+        let (fencing, tick) =
+            match self.nodes.ask_one(0, acquire, BootTime::NEVER, &mut Never).expect("no signal")? {
+                Grant::Done(..) => return Ok(false),
+                Grant::Taken { fencing, tick } => (fencing.expect("a fencing token"), tick),
+                other => panic!("{other:?}"),
+            };
+        let period = condition.period().expect("a period");
+        let records = RunRecords {
+            record: Some(Record::new(fencing, start, RunEnd::Status(0), holder)),
+            tick_record: Some(FinishedTick { command: Fingerprint::default(), ticks: vec![tick], period }),
+        };
+        let release = Release { key: &key, token, undoes: false, records: Some(&records) };
+        self.nodes.ask_one(0, release, BootTime::NEVER, &mut Never).expect("no signal")?;
+        self.record =
+            serde_json::from_str(&self.server.redis.get("job:tick").expect("a record")).expect("JSON");
+        Ok(true)
+    }
+
+    fn runs_at(&mut self, schedule: &Schedule, start: u64) -> bool {
+        self.try_to_run(Condition::Schedule(tick_of(schedule, start)), start).expect("a reply")
+    }
+
+    /// `line` is an expression, or the TIME of `--once-per`.
+    fn runs(&mut self, line: &str, start: &str) -> bool {
+        match redlock_run::duration::parse(line) {
+            Ok(period) => {
+                self.try_to_run(Condition::OncePer(Period::new(period)), time(start)).expect("a reply")
+            }
+            Err(_) => self.runs_at(&schedule(line, BERLIN), time(start)),
+        }
+    }
+
+    fn is_overdue(&self, at: u64) -> bool {
+        self.record.as_ref().expect("a run").overdue(at, None, None).is_some()
+    }
+}
+
+#[test]
+fn a_start_belongs_to_the_latest_tick_that_is_at_most_ten_seconds_ahead() {
+    for (expression, start, tick) in [
+        ("0 3 * * *", "2027-01-08 02:59:55", "2027-01-08T03:00:00+01:00"),
+        ("0 3 * * *", "2027-01-08 02:59:00", "2027-01-07T03:00:00+01:00"),
+        ("0 3 * * *", "2027-01-08 14:00", "2027-01-08T03:00:00+01:00"),
+        ("@monthly", "2027-07-08 14:00", "2027-07-01T00:00:00+02:00"),
+        ("5/20 3 * jul WED", "2027-07-08 14:00", "2027-07-07T03:45:00+02:00"),
+        ("0 0 29 2 *", "2027-01-08 14:00", "2024-02-29T00:00:00+01:00"),
+        // The clocks skip 02:30, and later show it twice.
+        ("30 2 * * *", "2027-03-28 03:00", "2027-03-28T03:00:00+02:00"),
+        ("30 2 * * *", "2027-10-31T02:30+02:00", "2027-10-31T02:30:00+02:00"),
+        ("30 2 * * *", "2027-10-31T02:30+01:00", "2027-10-31T02:30:00+02:00"),
+        ("@hourly", "2027-10-31T02:00+01:00", "2027-10-31T02:00:00+01:00"),
+    ] {
+        let schedule = schedule(expression, BERLIN);
+        assert_eq!(schedule.show(tick_of(&schedule, time(start)).at), tick, "{expression} at {start}");
+    }
+}
+
+#[test]
+fn summer_time_and_the_two_day_fields_follow_cron() {
+    let shown = |expression, from, until, part: std::ops::Range<usize>| -> Vec<String> {
+        let schedule = schedule(expression, BERLIN);
+        ticks(&schedule, time(from), time(until))
+            .iter()
+            .map(|at| schedule.show(*at)[part.clone()].to_owned())
+            .collect()
+    };
+    assert_eq!(shown("*/30 * * * *", "2027-10-31 00:00", "2027-11-01 00:00", 0..0).len(), 50);
+    assert_eq!(
+        shown("0 0-23/2 * * *", "2027-03-28 00:00", "2027-03-28 05:00", 11..16),
+        ["00:00", "03:00", "04:00"]
+    );
+    assert_eq!(
+        shown("0 0-23/2 * * *", "2027-10-31 00:00", "2027-10-31 05:00", 11..16),
+        ["00:00", "02:00", "04:00"]
+    );
+    let days = shown("0 0 1,15 * 5", "2027-02-01 00:00", "2027-03-01 00:00", 8..10);
+    assert_eq!(days, ["01", "05", "12", "15", "19", "26"]);
+}
+
+#[test]
+fn each_tick_runs_once_whenever_and_however_it_is_started() {
+    const DAILY: &str = "0 3 * * *";
+    // Each start: its line, its time in 2025, and whether it runs.
+    let stories: [(&str, &[(&str, &str, bool)]); 10] = [
+        (
+            "no record",
+            &[(DAILY, "01-08 14:00", true), (DAILY, "01-08 22:00", false), (DAILY, "01-09 03:00", true)],
+        ),
+        (
+            "all hosts were down for three days",
+            &[
+                (DAILY, "01-08 03:00", true),
+                (DAILY, "01-12 02:30", true),
+                (DAILY, "01-12 02:31", false),
+                (DAILY, "01-12 03:00", true),
+            ],
+        ),
+        ("a weekend", &[("0 3 * * 1-5", "01-10 03:00", true), ("0 3 * * 1-5", "01-12 12:00", false)]),
+        ("a short gap", &[("*/7 * * * *", "01-08 09:56", true), ("*/7 * * * *", "01-08 10:00", true)]),
+        (
+            "a short month",
+            &[
+                ("0 2 1 * *", "02-01 02:00", true),
+                ("0 2 1 * *", "02-28 12:00", false),
+                ("0 2 1 * *", "03-01 02:00", true),
+            ],
+        ),
+        (
+            "a repeated hour",
+            &[("30 2 * * *", "10-26T02:30+02:00", true), ("30 2 * * *", "10-26T02:30+01:00", false)],
+        ),
+        ("changed at noon", &[(DAILY, "01-08 03:00", true), ("0 1 * * *", "01-09 01:00", true)]),
+        (
+            "changed at 03:30",
+            &[
+                (DAILY, "01-08 03:00", true),
+                ("0 4 * * *", "01-08 04:00", false),
+                ("0 6 * * *", "01-08 06:00", true),
+            ],
+        ),
+        (
+            "--once-per was first",
+            &[("1d", "01-08 03:00:02", true), (DAILY, "01-08 03:00:04", false), (DAILY, "01-09 03:00", true)],
+        ),
+        (
+            "--once-per is second",
+            &[(DAILY, "01-08 03:00:02", true), ("1d", "01-08 03:00:04", false), ("1d", "01-09 03:00", true)],
+        ),
+    ];
+    for (story, starts) in stories {
+        let mut fleet = Fleet::new();
+        for (line, start, runs) in starts {
+            assert_eq!(fleet.runs(line, &format!("2025-{start}")), *runs, "{story}: {line} at {start}");
+        }
+    }
+}
+
+#[test]
+fn a_tick_is_overdue_from_the_first_day_on_and_not_before_its_time() {
+    for (line, start, from) in [
+        ("0 3 * * 1-5", "2025-01-10 03:00", "2025-01-13 04:30"),
+        ("*/7 * * * *", "2025-01-08 09:49", "2025-01-08 09:57"),
+        ("*/7 * * * *", "2025-01-08 09:56", "2025-01-08 10:01"),
+        // systemd and Kubernetes start nothing at a time that the clocks skip.
+        ("30 2 * * *", "2025-03-29 02:30", "2025-03-30 04:30"),
+    ] {
+        let mut fleet = Fleet::new();
+        assert!(fleet.runs(line, start));
+        assert!(!fleet.is_overdue(time(from)) && fleet.is_overdue(time(from) + 1), "{line}");
+    }
+}
+
+#[test]
+fn hosts_in_two_zones_run_once_a_day() {
+    let mut fleet = Fleet::new();
+    let (utc, new_york) = (schedule("0 3 * * *", "UTC0"), schedule("0 3 * * *", NEW_YORK));
+    for day in 0..3 {
+        let three = time("2025-01-08T03:00Z") + day * 24 * HOUR;
+        assert!(fleet.runs_at(&utc, three) && !fleet.runs_at(&new_york, three + 5 * HOUR));
+    }
+}
+
+#[test]
+fn a_host_may_be_minutes_off_but_one_that_is_an_hour_ahead_is_refused() {
+    let line = schedule("*/5 * * * *", BERLIN);
+    let mut fleet = Fleet::new();
+    for tick in ticks(&line, time("2025-01-08 09:00"), time("2025-01-08 10:00")) {
+        let condition = Condition::Schedule(tick_of(&line, tick));
+        let runs =
+            [tick - 3 * MINUTE, tick, tick + 3 * MINUTE].map(|start| fleet.try_to_run(condition, start).ok());
+        assert_eq!(runs, [Some(true), Some(false), Some(false)]);
+    }
+    let mut ahead = |by| fleet.try_to_run(Condition::Schedule(tick_of(&line, now() + by)), now());
+    let fault = ahead(HOUR).expect_err("a refusal");
+    assert!(fault.kind == FaultKind::Misconfigured && fault.text.contains("this host's clock"), "{fault}");
+    assert_eq!([ahead(3 * MINUTE).ok(), ahead(0).ok()], [Some(true), Some(false)]);
+}
+
+const LINES: [&str; 30] = [
+    "* * * * *",
+    "*/5 * * * *",
+    "*/7 * * * *",
+    "*/45 * * * *",
+    "17 * * * *",
+    "0,1,30 * * * *",
+    "*/10 8-17 * * 1-5",
+    "*/20 0-3 * * *",
+    "0 */3 * * *",
+    "15 */5 * * *",
+    "0 0-23/2 * * *",
+    "0,30 1-3 * * *",
+    "0 9,17 * * *",
+    "0 8,12,18 * * *",
+    "0 0 * * *",
+    "30 0 * * *",
+    "30 1 * * *",
+    "30 2 * * *",
+    "0 3 * * *",
+    "59 23 * * *",
+    "30 23 * * 6",
+    "0 3 * * 1-5",
+    "15 2 * * 0",
+    "0 6 * * 7",
+    "0 0 1,15 * 5",
+    "0 4 */2 * *",
+    "0 2 1 * *",
+    "0 12 31 * *",
+    "0 5 1 */3 *",
+    "0 7 25-31 3,10 *",
+];
+
+/// When cron starts a line in 2025, found without croner: by following the wall clock from minute to minute.
+fn starts_of_cron(line: &str, clock: &[(u64, DateTime)]) -> Vec<u64> {
+    let fields: Vec<&str> = line.split(' ').collect();
+    let number = |text: &str| text.parse::<i8>().expect("a number");
+    let values = |at: usize, first: i8| -> Vec<i8> {
+        let of_part = |part: &str| {
+            let (range, step) = part.split_once('/').unwrap_or((part, "1"));
+            let (from, to) = range.split_once('-').unwrap_or((range, range));
+            let range = if range == "*" { first..=59 } else { number(from)..=number(to) };
+            range.step_by(step.parse().expect("a step"))
+        };
+        fields[at].split(',').flat_map(of_part).collect()
+    };
+    let [minutes, hours, days, months] =
+        [(0, 0), (1, 0), (2, 1), (3, 1)].map(|(at, first)| values(at, first));
+    let weekdays: Vec<i8> = values(4, 0).iter().map(|day| day % 7).collect();
+    let has_day = |time: &DateTime| {
+        let (day, weekday) =
+            (days.contains(&time.day()), weekdays.contains(&time.weekday().to_sunday_zero_offset()));
+        if fields[2].starts_with('*') || fields[4].starts_with('*') { day && weekday } else { day || weekday }
+    };
+    let fits = |time: &DateTime| {
+        minutes.contains(&time.minute())
+            && hours.contains(&time.hour())
+            && months.contains(&time.month())
+            && has_day(time)
+    };
+    let is_fixed = !fields[0].starts_with('*') && !fields[1].starts_with('*');
+    let mut reached = clock[0].1;
+    let mut fires = |shown: DateTime| {
+        // A job with fixed times runs for each minute that the clock reaches or passes for the first time.
+        let mut is_due = !is_fixed && fits(&shown);
+        while is_fixed && reached < shown {
+            reached += SignedDuration::from_mins(1);
+            is_due |= fits(&reached);
+        }
+        is_due
+    };
+    clock[1..].iter().filter(|(_, shown)| fires(*shown)).map(|(at, _)| *at).collect()
+}
+
+/// Three hosts start each tick, a few seconds apart. Some ticks fall into an outage of all, and there are starts at odd
+/// times. Monitoring looks at random moments. Returns how many starts there were, and how many true alarms.
+fn simulate(schedule: &Schedule, ticks: &[u64], random: &mut Rng) -> (usize, usize) {
+    enum Event {
+        Start,
+        Look,
+    }
+    let mut events = BTreeMap::new();
+    let mut outage = 0;
+    for (number, pair) in ticks.windows(2).enumerate() {
+        if outage > 0 {
+            outage -= 1;
+        } else if number > 0 && random.chance(8) {
+            outage = random.number(1..4);
+        }
+        let hosts = if outage == 0 { 3 } else { 0 };
+        events.extend((0..hosts).map(|_| (pair[0] - 5000 + random.number(0..25_000), Event::Start)));
+        if random.chance(20) {
+            events.insert(random.number(pair[0]..pair[1] - 10_000), Event::Start);
+        }
+        for _ in 0..4 {
+            events.entry(random.number(pair[0]..pair[1])).or_insert(Event::Look);
+        }
+    }
+    let (mut fleet, mut last_done, mut starts, mut alarms) = (Fleet::new(), None, 0, 0);
+    for (at, event) in events {
+        match (event, last_done) {
+            (Event::Start, _) => {
+                let tick = ticks.partition_point(|tick| *tick <= at + 10_000) - 1;
+                assert_eq!(
+                    fleet.runs_at(schedule, at),
+                    last_done != Some(tick),
+                    "a start at {}",
+                    schedule.show(at)
+                );
+                (last_done, starts) = (Some(tick), starts + 1);
+            }
+            (Event::Look, Some(done)) if done + 2 < ticks.len() => {
+                let gap = (ticks[done + 1] - ticks[done]).min(ticks[done + 2] - ticks[done + 1]);
+                let is_missing = at > ticks[done + 1] + (gap / 4).clamp(30_000, 90 * MINUTE);
+                assert_eq!(fleet.is_overdue(at), is_missing, "a look at {}", schedule.show(at));
+                alarms += usize::from(is_missing);
+            }
+            (Event::Look, _) => {}
+        }
+    }
+    (starts, alarms)
+}
+
+#[test]
+fn in_a_simulated_year_no_tick_is_repeated_or_missed_and_every_alarm_is_true() {
+    let most = trials(12) as usize;
+    let counts = std::sync::Mutex::new((0, 0));
+    in_parallel(3, |number| {
+        let rule = [BERLIN, NEW_YORK, SANTIAGO][number as usize];
+        let zone = TimeZone::posix(rule).expect("a rule");
+        let stamp = |at: u64| Timestamp::from_millisecond(at.cast_signed()).expect("a time");
+        let (first, minutes) = (time("2025-01-01T00:00Z"), 365 * 24 * 60);
+        let year = (0..minutes).map(|minute| first + minute * MINUTE);
+        let clock: Vec<_> = year.map(|at| (at, zone.to_datetime(stamp(at)))).collect();
+        let changes = zone.following(stamp(first)).take(2).map(|change| change.timestamp().as_millisecond());
+        let changes: Vec<u64> = changes.map(i64::cast_unsigned).collect();
+        for (seed, line) in (0..).zip(LINES) {
+            let (schedule, all) = (schedule(line, rule), starts_of_cron(line, &clock));
+            let around = |change: &u64| {
+                let middle = all.partition_point(|tick| tick < change);
+                &all[middle.saturating_sub(most / 2)..all.len().min(middle + most / 2)]
+            };
+            let is_whole = all.len() <= 2 * most || most >= 100_000;
+            for ticks in if is_whole { vec![&all[..]] } else { changes.iter().map(around).collect() } {
+                println!("{line} in {rule}");
+                let (starts, alarms) = simulate(&schedule, ticks, &mut Rng::new(seed, number.into()));
+                let mut counts = counts.lock().expect("no panic");
+                *counts = (counts.0 + starts, counts.1 + alarms);
+            }
+        }
+    });
+    let (starts, alarms) = counts.into_inner().expect("no panic");
+    println!("{starts} starts, {alarms} true alarms");
+    assert!(starts > 1000 && alarms > 100, "{starts} starts, {alarms} true alarms");
+}
