@@ -1,11 +1,11 @@
-# An image with nothing but the program, to copy it into others, as examples/docker/Dockerfile does. First: make dist
+# An image with nothing but the program and its notices, to copy it into others, as examples/docker/Dockerfile does. First: make dist
 ARG TARGETARCH
 
 FROM scratch AS amd64
-COPY target/x86_64/redlock-run /
+COPY target/x86_64/redlock-run target/x86_64/THIRD-PARTY-NOTICES /
 
 FROM scratch AS arm64
-COPY target/aarch64/redlock-run /
+COPY target/aarch64/redlock-run target/aarch64/THIRD-PARTY-NOTICES /
 
 FROM $TARGETARCH
 ENTRYPOINT ["/redlock-run"]

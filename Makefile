@@ -84,10 +84,11 @@ fuzz: compiler ## feed mutated inputs to our parsers; TIME=… seconds, SEED, PA
 	cargo test --locked --release --test fuzz
 
 .PHONY: check
-check: compiler ## formatting, lints and documentation, warnings denied
+check: compiler ## formatting, lints and documentation, warnings denied; with cargo-deny, the licences of the crates
 	cargo fmt --check
 	cargo clippy --locked --all-targets -- -D warnings
 	RUSTDOCFLAGS=-Dwarnings $(DOC)
+	@if command -v cargo-deny >/dev/null; then set -x; cargo deny --locked check licenses sources; fi
 	@if command -v shellcheck >/dev/null; then set -x; shellcheck -x .ci/run $$(grep -l '^#!.*sh$$' scripts/* examples/*/*); fi
 
 .PHONY: doc

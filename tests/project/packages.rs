@@ -1,8 +1,8 @@
 //! The contents of the packages that `make dist` builds, with a stub as the program, and the order of their versions.
 //! `make try-dist` tests installing them.
 
-use std::fs;
 use std::path::Path;
+use std::{env, fs};
 
 use crate::command_line::documentation::links_lead_somewhere;
 use crate::support::jobs::write_executable;
@@ -12,6 +12,12 @@ const REPO_ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 fn in_shell(dir: &JobDir, line: &str) -> Outcome {
     let run = Run::of("sh", ["-ec", line]).env("CARGO_TARGET_DIR", dir.path()).env("HOME", dir.path());
+    // The notices are made with cargo, which has its toolchain and the crates elsewhere than in this HOME.
+    let home =
+        |name, folder| env::var_os(name).map_or(env::home_dir().unwrap_or_default().join(folder), Into::into);
+    let run = run
+        .env("CARGO_HOME", home("CARGO_HOME", ".cargo"))
+        .env("RUSTUP_HOME", home("RUSTUP_HOME", ".rustup"));
     run.env("GIT_CONFIG_NOSYSTEM", "1").in_dir(dir.path()).finish()
 }
 
@@ -45,6 +51,28 @@ fn the_archive_contains_every_file_that_its_docs_refer_to() {
     );
 }
 
+#[test]
+fn the_notices_have_the_licence_of_each_library_in_the_program() {
+    let dir = pack("tar");
+    let outcome = in_shell(&dir, "tar -xzOf dist/*.tar.gz --wildcards '*/THIRD-PARTY-NOTICES'");
+    let notices = outcome.stdout_text();
+    outcome.any_output().expect_status(0);
+    let manifest = fs::read_to_string(Path::new(REPO_ROOT).join("Cargo.toml")).expect("the manifest");
+    let lines = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let lines = lines.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
+    // ring is linked by way of another crate.
+    for name in lines.filter_map(|line| Some(line.split_once(" = ")?.0)).chain(["ring", "rust", "glibc"]) {
+        assert!(notices.contains(&format!("\n-- {name}/")), "{name}");
+    }
+    for text in ["GNU LESSER GENERAL PUBLIC LICENSE", "Apache License", "Permission is hereby granted"] {
+        assert!(notices.contains(text), "{text}");
+    }
+    assert!(
+        !notices.contains("\n-- tempfile/") && !notices.contains(".cargo/"),
+        "only tests use it; no paths"
+    );
+}
+
 /// With a packaged `/etc/redlock-run.conf`, dpkg would prompt users who created that file before installing.
 #[test]
 fn a_package_contains_a_config_template_and_no_file_in_etc() {
@@ -56,7 +84,12 @@ fn a_package_contains_a_config_template_and_no_file_in_etc() {
         let outcome = in_shell(&pack(format), &format!("{list} dist/*.{format}"));
         let files = outcome.stdout_text();
         outcome.any_output().expect_status(0);
-        for file in ["bin/redlock-run", "doc/redlock-run/redlock-run.conf", "man1/redlock-run.1.gz"] {
+        for file in [
+            "bin/redlock-run",
+            "doc/redlock-run/redlock-run.conf",
+            "man1/redlock-run.1.gz",
+            "THIRD-PARTY-NOTICES",
+        ] {
             assert!(files.contains(file), "{file}: {files}");
         }
         assert!(!files.contains("/etc"), "{files}");
