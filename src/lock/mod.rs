@@ -43,6 +43,7 @@
 
 mod acquire;
 mod inspect;
+mod intervene;
 mod options;
 mod release;
 mod renewer;
@@ -51,6 +52,7 @@ mod several;
 
 pub use acquire::Acquisition;
 pub use inspect::{inspect, list};
+pub use intervene::{Asked, Forced, ask_to_stop, force};
 pub use options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 pub use release::{Released, release};
 pub use renewer::{LeaseEvent, NewOwner, OnExtended, Renewer, RenewerFds};

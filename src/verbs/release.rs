@@ -6,10 +6,10 @@ use crate::cli::ReleaseArgs;
 use crate::clock::BootTime;
 use crate::config;
 use crate::exit_status::{Ending, ExitStatus, usage};
-use crate::lease::{Key, Occupant, Token, Votes};
-use crate::lock::{Released, inspect, release as give_back};
+use crate::lease::{Key, Occupant, Token};
+use crate::lock::{self, Forced, Released, inspect, release as give_back};
 use crate::messages;
-use crate::node::{Fault, Interrupted, delete_lock, pause, pause_for};
+use crate::node::{Fault, Interrupted, pause, pause_for};
 use crate::stderr::{flush, say};
 use anyhow::{Context, Result};
 use std::io::{BufRead, IsTerminal};
@@ -107,15 +107,7 @@ fn force(client: &mut Client, key: &Key) -> Result<ExitStatus> {
         say("nothing was changed");
         return is_confirmed.map(|_| ExitStatus::LockLost);
     }
-    let request = delete_lock(key, &found.busy.value);
-    let answers = client.nodes.ask(request, BootTime::NEVER, &mut client.signals).map_err(Fault::from)?;
-    let replies: Vec<bool> = answers.iter().flatten().flatten().map(|answer| answer.reply).collect();
-    if replies.len() < Votes::majority(answers.len())
-        && let Some(fault) = answers.into_iter().flatten().find_map(Result::err)
-    {
-        return Err(fault.into());
-    }
-    if !replies.contains(&true) {
+    if lock::force(&mut client.nodes, key, &found.busy, &mut client.signals)? == Forced::ChangedHands {
         say(&format!("lock {key} has changed hands meanwhile; nothing was changed"));
         return Ok(ExitStatus::LockLost);
     }

@@ -11,10 +11,10 @@ use crate::config;
 use crate::duration::show;
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Backoff, Holder, Key, Occupant, SideKey, Token, Votes, holders_token};
-use crate::lock::inspect;
+use crate::lease::{Backoff, Holder, Key, Occupant, SideKey, Token, holders_token};
+use crate::lock::{Asked, ask_to_stop, inspect};
 use crate::messages;
-use crate::node::{Fault, FaultKind, KeyState, pause, request_stop};
+use crate::node::{Fault, FaultKind, KeyState, pause};
 use crate::stderr::say;
 use anyhow::Result;
 use std::time::Duration;
@@ -106,28 +106,17 @@ fn wait_for_end(
         (BootTime::now(), Backoff::new(Duration::from_millis(50), Duration::from_secs(1)));
     let (mut asked, mut hinted, mut answered) = (false, false, began);
     loop {
-        let answers = nodes.ask(request_stop(key, token), BootTime::NEVER, signals)?;
-        let (mut running, mut ended, mut faults) = (0, 0, Vec::new());
-        for answer in answers.into_iter().flatten() {
-            match answer {
-                Ok(answer) if answer.reply => running += 1,
-                Ok(_) => ended += 1,
-                Err(fault) => faults.push(fault),
+        let (outcome, now) = (ask_to_stop(nodes, key, token, signals), BootTime::now());
+        match outcome {
+            Ok(Asked::Ended) => return Ok(true),
+            Ok(Asked::Runs) => {
+                answered = now;
+                if !std::mem::replace(&mut asked, true) {
+                    say(&format!("asked {} to end", holder.describe()));
+                }
             }
-        }
-        if running > 0 && !std::mem::replace(&mut asked, true) {
-            say(&format!("asked {} to end", holder.describe()));
-        }
-        let (now, majority) = (BootTime::now(), Votes::majority(nodes.count()));
-        if ended > nodes.count() - majority {
-            return Ok(true);
-        }
-        if running + ended >= majority {
-            answered = now;
-        } else if let Some(fault) = faults.into_iter().next()
-            && (!fault.kind.is_temporary() || now.after(answered) >= OUTAGE)
-        {
-            return Err(fault);
+            Err(fault) if !fault.kind.is_temporary() || now.after(answered) >= OUTAGE => return Err(fault),
+            Err(_) => {}
         }
         if now >= limit {
             return Ok(false);

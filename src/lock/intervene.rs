@@ -1,0 +1,64 @@
+//! What can be done to a lock that another run holds: ask that run to end, or take the lock away.
+
+use super::round::{too_few_answers, votes};
+use crate::clock::BootTime;
+use crate::lease::{Key, Token, Votes};
+use crate::node::{Answers, Busy, Fault, Interrupt, Nodes, delete_lock, request_stop};
+
+/// What came of a request to stop.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Asked {
+    /// The run may still hold its lock, and has the request.
+    Runs,
+    /// So many nodes lack the run's token that it cannot have a majority.
+    Ended,
+}
+
+/// Asks the run with `token` to end its job. Fails unless a majority has answered.
+pub fn ask_to_stop(
+    nodes: &mut Nodes,
+    key: &Key,
+    token: Token,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Asked, Fault> {
+    asked(nodes.ask(request_stop(key, token), BootTime::NEVER, interrupt)?)
+}
+
+pub(super) fn asked(answers: Answers<bool>) -> Result<Asked, Fault> {
+    let votes = count(&answers);
+    match votes.outcome() {
+        Some(false) => Ok(Asked::Ended),
+        _ if votes.yes + votes.no >= Votes::majority(votes.nodes) => Ok(Asked::Runs),
+        _ => Err(too_few_answers(answers)),
+    }
+}
+
+/// What came of taking a lock away.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Forced {
+    Freed,
+    /// No node had the lock as it was inspected.
+    ChangedHands,
+}
+
+/// Deletes the lock if it is still the one that was `found`. Fails unless a majority has answered.
+pub fn force(
+    nodes: &mut Nodes,
+    key: &Key,
+    found: &Busy,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Forced, Fault> {
+    forced(nodes.ask(delete_lock(key, &found.value), BootTime::NEVER, interrupt)?)
+}
+
+pub(super) fn forced(answers: Answers<bool>) -> Result<Forced, Fault> {
+    match count(&answers) {
+        Votes { nodes, yes, no } if yes + no < Votes::majority(nodes) => Err(too_few_answers(answers)),
+        Votes { yes: 0, .. } => Ok(Forced::ChangedHands),
+        _ => Ok(Forced::Freed),
+    }
+}
+
+fn count(answers: &Answers<bool>) -> Votes {
+    votes(answers, |_, answer| Some(answer.as_ref().ok()?.reply))
+}
