@@ -1,6 +1,7 @@
 //! Taking the lock, waiting for it where the caller allows.
 
 mod repair;
+mod slots;
 mod verdict;
 mod wait;
 
@@ -13,6 +14,7 @@ use crate::node::{
     Round, pause,
 };
 use repair::repair;
+use slots::SlotSearch;
 use std::time::{Duration, SystemTime};
 use verdict::{Attempt, Verdict, Won, may_hold};
 use wait::Waiter;
@@ -49,9 +51,7 @@ pub struct Acquisition<'a> {
     announce: &'a dyn Fn(Token),
     started: BootTime,
     limit: BootTime,
-    /// The index of the current slot. `untried` counts the other slots not tried since the last wait.
-    slot: usize,
-    untried: usize,
+    search: SlotSearch,
     round: Round<Acquire<'a>>,
     /// The value that the current attempt stores.
     value: LockValue,
@@ -66,8 +66,6 @@ pub struct Acquisition<'a> {
     answered: bool,
     /// Why the previous attempt failed.
     last_seen: Option<NotAcquired>,
-    /// Of the busy slots tried since the last wait, the one that expires first.
-    soonest: Option<Busy>,
     outage: Backoff,
     waiter: Waiter,
 }
@@ -95,8 +93,7 @@ impl<'a> Acquisition<'a> {
             announce,
             started,
             limit,
-            slot,
-            untried: options.slots.len() - 1,
+            search: SlotSearch::new(options.slots.len(), slot),
             round,
             value,
             sent_at: started,
@@ -105,7 +102,6 @@ impl<'a> Acquisition<'a> {
             may_take,
             answered: false,
             last_seen: None,
-            soonest: None,
             outage: Backoff::new(Duration::from_millis(100), Duration::from_secs(1)),
             waiter: Waiter::new(started),
         }
@@ -148,7 +144,7 @@ impl<'a> Acquisition<'a> {
             outer_runs: &self.options.outer_runs,
             key: self.options.key(),
         };
-        let waits = self.options.wait_limit != WaitLimit::Once || self.untried > 0;
+        let waits = self.options.wait_limit != WaitLimit::Once || self.search.has_more();
         match attempt.judge(answers) {
             Verdict::Won(won) => return self.hold(won, interrupt, report),
             Verdict::Busy(busy, index) => self.after_busy(busy, index, interrupt, report)?,
@@ -220,14 +216,14 @@ impl<'a> Acquisition<'a> {
             return Ok(None);
         }
         let Won { fencing, joined, ticks, .. } = won;
-        Ok(Some(Held { slot: self.slot, value: self.value.clone(), lease, fencing, joined, ticks }))
+        Ok(Some(Held { slot: self.search.slot(), value: self.value.clone(), lease, fencing, joined, ticks }))
     }
 
     fn ask_again(&mut self) {
         self.value = self.options.holder.new_attempt(SystemTime::now());
         (self.announce)(self.value.token());
         self.sent_at = BootTime::now();
-        let request = request(self.options, self.slot, &self.value, self.may_take);
+        let request = request(self.options, self.search.slot(), &self.value, self.may_take);
         self.round = self.nodes.begin(request, self.answer_due());
         self.may_hold = true;
     }
@@ -242,16 +238,7 @@ impl<'a> Acquisition<'a> {
         self.waiter.has_asked();
         self.outage.reset();
         self.undo(self.started, interrupt)?;
-        let busy = match self.soonest.take() {
-            Some(sooner) if ends_in(&sooner) < ends_in(&busy) => sooner,
-            _ => busy,
-        };
-        if self.untried > 0 {
-            (self.slot, self.untried) = ((self.slot + 1) % self.options.slots.len(), self.untried - 1);
-            self.soonest = Some(busy);
-            return Ok(());
-        }
-        self.untried = self.options.slots.len() - 1;
+        let Some(busy) = self.search.was_busy(busy) else { return Ok(()) };
         let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.limit;
         if over || !report(Progress::Busy(&busy)) {
             return Err(NotAcquired::Busy(busy));
@@ -259,7 +246,8 @@ impl<'a> Acquisition<'a> {
         self.last_seen = Some(NotAcquired::Busy(busy.clone()));
         let polled = self.waiter.polls;
         let (slots, behind) = (&self.options.slots, (&busy, index));
-        self.slot = self.waiter.wait(self.nodes, slots, self.slot, behind, self.limit, interrupt)?;
+        let slot = self.waiter.wait(self.nodes, slots, self.search.slot(), behind, self.limit, interrupt)?;
+        self.search = SlotSearch::new(slots.len(), slot);
         if self.waiter.polls && !polled && !self.waiter.has_no_blpop {
             report(Progress::CannotBeWoken);
         }
@@ -351,13 +339,8 @@ impl<'a> Acquisition<'a> {
     }
 
     fn key(&self) -> &'a Key {
-        &self.options.slots[self.slot]
+        &self.options.slots[self.search.slot()]
     }
-}
-
-/// For sorting: a lock without an expiry ends last.
-fn ends_in(busy: &Busy) -> Duration {
-    busy.expires_in.unwrap_or(Duration::MAX)
 }
 
 fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, may_take: bool) -> Acquire<'a> {
