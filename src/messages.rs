@@ -3,9 +3,9 @@
 use crate::calendar;
 use crate::config::{CannotRun, DEFAULT_URL, SETTINGS_FILE, remark_on_empty_url};
 use crate::duration::show;
-use crate::escape::{escape, quote};
+use crate::escape::{escape, quote, shell_word};
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Holder, Key, Occupant, Period, RunEnd, TickRecord, Token};
+use crate::lease::{Holder, Key, Newest, Occupant, Period, RunEnd, TickRecord, Token};
 use crate::node::{Busy, Fault, FaultKind};
 use crate::stderr::{self, reason};
 use std::time::{Duration, SystemTime};
@@ -47,10 +47,32 @@ pub fn how_it_ended(end: &RunEnd) -> String {
     }
 }
 
-/// Returns a hint if the lock has no expiry.
+/// A lock's name as the last argument of a command to paste.
+pub fn argument(key: &Key) -> String {
+    let dashes = if key.as_bytes().starts_with(b"-") { "-- " } else { "" };
+    format!("{dashes}{}", shell_word(key.as_bytes()))
+}
+
+/// Returns a hint if the lock has no expiry. Never advises deleting what we have not written: it may be anybody's data.
 pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
-    let text = format!("it has no expiry; if its owner is gone: redlock-run release --force {key}");
-    busy.expires_in.is_none().then(|| hint(&text))
+    let advice = match busy.occupant.holder() {
+        Some(_) => format!("if its owner is gone: redlock-run release --force {}", argument(key)),
+        None => "if it is another application's data, choose another key".to_owned(),
+    };
+    busy.expires_in.is_none().then(|| hint(&format!("it has no expiry; {advice}")))
+}
+
+/// Says that a newer run has started, by the record at the key `name`.
+pub fn outdated(key: &Key, newest: &Newest, name: &[u8]) -> String {
+    let holder = escape(newest.holder.user_at_host.as_bytes());
+    let ago = newest
+        .holder
+        .held_for(SystemTime::now())
+        .map(|ago| format!(" {} ago", show(ago)))
+        .unwrap_or_default();
+    let advice =
+        format!("to roll back, omit --newest; to restart the numbering, delete {} in Redis", quote(name));
+    format!("{holder} started a newer run ({}) of {key}{ago}\n{}", newest.number, hint(&advice))
 }
 
 /// [`held_by`], followed by when the lock expires, or by a hint if it never does.
@@ -159,7 +181,7 @@ pub fn tick_of_another(
     let (theirs, holder) =
         (quote(tick_record.holder.job()), escape(tick_record.holder.user_at_host.as_bytes()));
     let difference = if same_program { "with other arguments" } else { "another command" };
-    let (key_text, program) = (escape(key.as_bytes()), escape(ours.job()));
+    let (key_text, program) = (shell_word(key.as_bytes()), shell_word(ours.job()));
     let fact = format!("{holder} already ran {theirs} ({difference}) under lock {key} for this tick");
     let own = format!("redlock-run {option} … -k OTHER -- redlock-run -k {key_text} -- {program}");
     let changed = format!("if you just edited this line, leave {option} out to run it now");

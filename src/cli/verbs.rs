@@ -113,6 +113,10 @@ pub struct AcquireArgs {
     #[arg(long, value_name = "TEXT")]
     pub note: Option<OsString>,
 
+    /// Take no lock, and exit with 75, if a run with a larger N has been started
+    #[arg(long, value_name = "N")]
+    pub newest: Option<OsString>,
+
     /// Lock names, or patterns with *
     #[arg(value_name = "KEY", required = true)]
     pub keys: Vec<OsString>,

@@ -126,3 +126,17 @@ fn user() -> String {
     let root = || uid.is_root().then(|| "root".to_owned());
     named().or_else(root).or_else(|| nss::user(uid)).unwrap_or_else(|| uid.to_string())
 }
+
+/// Lua numbers in Redis are doubles, which represent integers exactly up to this value.
+const LARGEST_NUMBER: u64 = 1 << 53;
+
+/// The value of `--newest`.
+pub fn newest_number(given: Option<&OsStr>) -> Result<Option<u64>> {
+    let Some(text) = given else { return Ok(None) };
+    let is_digits = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let number = text.to_str().filter(is_digits).and_then(|text| text.parse().ok());
+    number.filter(|number| *number < LARGEST_NUMBER).map(Some).ok_or_else(|| {
+        usage(format!("--newest {}: not a whole number below 2^53", quote(text.as_bytes())))
+            .hint("as in --newest $(git show -s --format=%ct)")
+    })
+}

@@ -30,7 +30,9 @@ mod values;
 mod zone;
 
 pub use command::{CannotRun, cannot_run};
-pub use lock::{MOST_SLOTS, acquire_ttl, existing_key, holder, key, note, slots, token, ttl, wait_limit};
+pub use lock::{
+    MOST_SLOTS, acquire_ttl, existing_key, holder, key, newest_number, note, slots, token, ttl, wait_limit,
+};
 pub use login::loose_password_file;
 pub use run::{RunConfig, Verbosity};
 pub use server::{DEFAULT_URL, nodes};

@@ -1,7 +1,7 @@
 //! All settings of a run, and the rules that span several of them.
 
 use super::command::{base_name, check_command, launched_program};
-use super::lock::{holder, key, note, slots, ttl, wait_limit};
+use super::lock::{holder, key, newest_number, note, slots, ttl, wait_limit};
 use super::script::script;
 use super::server::nodes;
 use super::ticks::Ticks;
@@ -20,9 +20,6 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
 
 const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(10);
-
-/// Lua numbers in Redis are doubles, which represent integers exactly up to this value.
-const LARGEST_NUMBER: u64 = 1 << 53;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verbosity {
@@ -146,12 +143,7 @@ fn verbosity(args: &OutputArgs) -> Result<Verbosity> {
 fn newest(args: &RunArgs) -> Result<Option<u64>> {
     let Some(text) = &args.newest else { return Ok(None) };
     exclude("--newest", &[("--slots", args.slots.is_some()), ("--no-trace", args.no_trace)])?;
-    let is_digits = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = text.to_str().filter(is_digits).and_then(|text| text.parse().ok());
-    number.filter(|number| *number < LARGEST_NUMBER).map(Some).ok_or_else(|| {
-        usage(format!("--newest {}: not a whole number below 2^53", quote(text.as_bytes())))
-            .hint("as in --newest $(git show -s --format=%ct)")
-    })
+    newest_number(Some(text))
 }
 
 /// The index of the slot to try first: the outer run's, which this run may share, or else a random one to spread

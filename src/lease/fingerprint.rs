@@ -49,7 +49,7 @@ fn of_names<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
 }
 
 /// FNV-1a, which gives the same result in every build. Keeps the 53 bits that fit a double.
-pub(super) fn hash<'a>(words: impl Iterator<Item = &'a [u8]>) -> u64 {
+pub fn hash<'a>(words: impl Iterator<Item = &'a [u8]>) -> u64 {
     let bytes = words.flat_map(|word| word.iter().chain(&[0]));
     bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

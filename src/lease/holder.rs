@@ -37,9 +37,20 @@ pub struct Holder {
     /// What the user gave with `--slots`, if that is more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<u32>,
+    /// For a lock that `redlock-run acquire` has taken together with others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<Batch>,
     /// The TTL of a lock that is not renewed (`redlock-run acquire`). Stored only as the expiry time in the token.
     #[serde(skip)]
     pub lasts: Option<Duration>,
+}
+
+/// What one `redlock-run acquire` has taken, so that `release` can tell whether it has freed all of it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct Batch {
+    /// A hash of the names and patterns that it was given.
+    pub names: u64,
+    pub locks: usize,
 }
 
 #[derive(Serialize, Deserialize)]

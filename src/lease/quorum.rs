@@ -6,8 +6,9 @@ pub struct Votes {
     /// All nodes that were configured, whether they can be reached or not.
     pub nodes: usize,
     pub yes: usize,
-    /// Nodes that voted no or can no longer vote yes.
     pub no: usize,
+    /// Nodes that may still vote. The rest have failed.
+    pub open: usize,
 }
 
 impl Votes {
@@ -27,6 +28,13 @@ impl Votes {
         } else {
             None
         }
+    }
+
+    /// Whether [`Self::outcome`] stays as it is, however the open nodes vote.
+    pub fn is_final(self) -> bool {
+        let (all_yes, all_no) =
+            (Self { yes: self.yes + self.open, ..self }, Self { no: self.no + self.open, ..self });
+        all_yes.outcome() == all_no.outcome()
     }
 }
 
@@ -48,7 +56,7 @@ mod tests {
         for nodes in 1..=7 {
             for yes in 0..=nodes {
                 for no in 0..=nodes - yes {
-                    let outcome = Votes { nodes, yes, no }.outcome();
+                    let outcome = Votes { nodes, yes, no, open: 0 }.outcome();
                     let open = nodes - yes - no;
                     let can_win = yes + open >= Votes::majority(nodes);
                     let has_won = yes >= Votes::majority(nodes);

@@ -76,10 +76,11 @@ impl OuterRuns {
     /// Parses the variable, ignoring malformed entries.
     pub fn parse(text: &str) -> Self {
         let run = |word: &str| {
-            let (token, fencing) = word.split_once(':')?;
+            // A token alone is what `redlock-run acquire` prints.
+            let (token, fencing) = word.split_once(':').unwrap_or((word, ""));
             Some((Token::parse(token)?, fencing.parse().ok()))
         };
-        Self(text.split(' ').filter_map(run).collect())
+        Self(text.split_whitespace().filter_map(run).collect())
     }
 
     /// Returns a copy with one more, innermost run.
@@ -138,9 +139,7 @@ mod tests {
     #[test]
     fn malformed_outer_runs_are_ignored() {
         let token = Token::random();
-        for text in
-            ["", "x", ":", "a:1", &token.to_string(), &format!("{}:1", token.to_string().to_uppercase())]
-        {
+        for text in ["", "x", ":", "a:1", &format!("{}:1", token.to_string().to_uppercase())] {
             assert_eq!(OuterRuns::parse(text).tokens(), "", "{text}");
         }
     }

@@ -1,12 +1,9 @@
-//! Who has a lock, and which locks there are.
+//! Who has a lock.
 
 use super::round::fault_of;
 use crate::clock::BootTime;
 use crate::lease::{Key, Occupant, Record, SideKey, Votes};
-use crate::node::{
-    Denied, Endpoint, Fault, FaultKind, Inspect, Interrupt, KeyState, Nodes, Scan, cluster_of,
-};
-use std::collections::BTreeSet;
+use crate::node::{Busy, Denied, Fault, FaultKind, Inspect, Interrupt, KeyState, Nodes};
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
 /// `side_keys`. A node that fails may hold the lock, so it counts as a vote for each value that another node returns.
@@ -64,60 +61,15 @@ fn inspect_once(
         .iter()
         .filter_map(|one| one.tick.clone())
         .max_by_key(|tick_record| tick_record.tick.requested_at);
-    let votes = |one: &&KeyState| found.iter().filter(|other| other.is_like(one)).count() + faults.len();
-    let shown = found
-        .iter()
-        .filter(|one| one.busy.occupant != Occupant::Nobody && votes(one) >= majority)
-        .max_by_key(votes);
-    let shown = shown.cloned().unwrap_or_else(KeyState::nothing);
-    Ok(KeyState { last, runs: Record::merged(runs), tick, ..shown })
+    let busy = agreed(found.iter().map(|one| &one.busy), nodes.count());
+    Ok(KeyState { last, runs: Record::merged(runs), tick, busy })
 }
 
-/// Lists the recently used locks that match `pattern`. Locks used only with `--no-trace` are not found.
-pub fn list(
-    nodes: &mut Nodes,
-    pattern: &[u8],
-    interrupt: &mut dyn Interrupt,
-) -> Result<BTreeSet<Key>, Fault> {
-    let (mut locks, mut faults) = (BTreeSet::new(), Vec::new());
-    nodes.merge_clusters(interrupt)?;
-    for index in 0..nodes.count() {
-        match list_one(nodes, index, pattern, interrupt) {
-            Ok(found) => locks.extend(found),
-            Err(fault) if fault.kind == FaultKind::Interrupted => return Err(fault),
-            Err(fault) => faults.push(fault),
-        }
-    }
-    if faults.len() > nodes.count() - Votes::majority(nodes.count()) {
-        return Err(fault_of("too few nodes answer", nodes.count(), faults));
-    }
-    Ok(locks)
-}
-
-/// The locks of one node; of a cluster, those of all its masters.
-fn list_one(
-    nodes: &mut Nodes,
-    index: usize,
-    pattern: &[u8],
-    interrupt: &mut dyn Interrupt,
-) -> Result<Vec<Key>, Fault> {
-    let cluster = cluster_of(nodes, index, BootTime::NEVER, interrupt)?;
-    let masters = cluster.map(|cluster| cluster.masters()).unwrap_or_default();
-    let mut locks = Vec::new();
-    for master in 0..masters.len().max(1) {
-        if let Some(Endpoint::Tcp(host, port)) = masters.get(master) {
-            nodes.go_to(index, host, *port);
-        }
-        let mut cursor = 0;
-        loop {
-            let (next, found) =
-                nodes.ask_one(index, Scan { cursor, pattern }, BootTime::NEVER, interrupt)??;
-            locks.extend(found);
-            cursor = next;
-            if cursor == 0 {
-                break;
-            }
-        }
-    }
-    Ok(locks)
+/// The lock that a majority of the `nodes` may have, given what some of them have answered.
+pub(super) fn agreed<'a>(found: impl Iterator<Item = &'a Busy> + Clone, nodes: usize) -> Busy {
+    let votes = |one: &&Busy| nodes - found.clone().filter(|other| !other.is_like(one)).count();
+    let held =
+        found.clone().filter(|one| one.occupant != Occupant::Nobody && votes(one) >= Votes::majority(nodes));
+    // Of equal ones, the longest value has the most to tell, such as a request to stop.
+    held.max_by_key(|one| (votes(one), one.value.len())).cloned().unwrap_or(Busy::NOBODY)
 }

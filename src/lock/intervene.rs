@@ -25,7 +25,7 @@ pub fn ask_to_stop(
 }
 
 pub(super) fn asked(answers: Answers<bool>) -> Result<Asked, Fault> {
-    let votes = count(&answers);
+    let votes = votes(&answers);
     match votes.outcome() {
         Some(false) => Ok(Asked::Ended),
         _ if votes.yes + votes.no >= Votes::majority(votes.nodes) => Ok(Asked::Runs),
@@ -52,13 +52,9 @@ pub fn force(
 }
 
 pub(super) fn forced(answers: Answers<bool>) -> Result<Forced, Fault> {
-    match count(&answers) {
-        Votes { nodes, yes, no } if yes + no < Votes::majority(nodes) => Err(too_few_answers(answers)),
+    match votes(&answers) {
+        Votes { nodes, yes, no, .. } if yes + no < Votes::majority(nodes) => Err(too_few_answers(answers)),
         Votes { yes: 0, .. } => Ok(Forced::ChangedHands),
         _ => Ok(Forced::Freed),
     }
-}
-
-fn count(answers: &Answers<bool>) -> Votes {
-    votes(answers, |_, answer| Some(answer.as_ref().ok()?.reply))
 }

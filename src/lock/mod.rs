@@ -44,16 +44,22 @@
 mod acquire;
 mod inspect;
 mod intervene;
+mod listing;
 mod options;
 mod release;
 mod renewer;
+mod retry;
 mod round;
 mod several;
+#[cfg(test)]
+mod three_answers;
 
 pub use acquire::Acquisition;
-pub use inspect::{inspect, list};
+pub use inspect::inspect;
 pub use intervene::{Asked, Forced, ask_to_stop, force};
+pub use listing::list;
 pub use options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 pub use release::{Released, release};
 pub use renewer::{LeaseEvent, NewOwner, OnExtended, Renewer, RenewerFds};
-pub use several::{acquire_all, give_back};
+pub use retry::retrying;
+pub use several::{NotTaken, acquire_all, give_back};

@@ -66,8 +66,8 @@ pub enum NotAcquired {
     Busy(Busy),
     /// This tick has already been completed. Includes the request time of our run.
     Done(Box<TickRecord>, u64),
-    /// This newer run has been started.
-    Outdated(Box<Newest>),
+    /// This newer run has been started. Includes the name of the key that says so.
+    Outdated(Box<Newest>, Vec<u8>),
     /// Redis was unavailable until the wait limit, or the error is permanent.
     Fault(Fault),
     /// The caller's interrupt came first. The attempt was undone if Redis could be reached; otherwise its key expires.
@@ -86,6 +86,6 @@ pub enum Progress<'a> {
     /// Waiting behind a holder.
     Busy(&'a Busy),
     Unavailable(&'a Fault),
-    /// We must poll: this user may not access `K:wake`, or another application uses that key. Reported once.
-    CannotBeWoken,
+    /// We must poll: this user may not access this key, `K:wake`, or another application uses it. Reported once.
+    CannotBeWoken(&'a [u8]),
 }

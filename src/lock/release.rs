@@ -1,9 +1,10 @@
 //! Giving the lock back.
 
-use super::round::fault_of;
+use super::retry::SHORTEST_TRY;
+use super::round::{fault_of, vote, votes_with};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Key, SideKey, Token, Votes};
-use crate::node::{Denied, Fault, FaultKind, Interrupt, Nodes, Release, RunRecords, pause};
+use crate::node::{Answer, Answers, Denied, Fault, FaultKind, Interrupt, Nodes, Release, RunRecords, pause};
 use std::time::Duration;
 
 /// Minimum time for retrying a release. It is short because the job is over and the caller is waiting.
@@ -15,6 +16,9 @@ pub enum Released {
     Yes,
     /// The key was not ours any more: the lock was lost while the job ran.
     Lost,
+    /// A majority no longer has our token. But some nodes had lost it before, and those that could tell whether the lock
+    /// was ours to the end have failed.
+    Undecided(Fault),
     /// Redis did not confirm the release; at worst the key expires with its TTL.
     Unconfirmed(Fault),
     /// The caller's interrupt came first.
@@ -28,6 +32,50 @@ struct Known {
     ours: Option<bool>,
     /// A release was sent there and has no answer: it may have been carried out.
     maybe_done: bool,
+}
+
+/// What the tries so far have shown of each node.
+pub(super) struct Tally(Vec<Known>);
+
+impl Tally {
+    pub(super) fn new(nodes: usize) -> Self {
+        Self(vec![Known::default(); nodes])
+    }
+
+    fn ours(&self, index: usize, answer: Option<&Result<Answer<bool>, Fault>>) -> Option<bool> {
+        let known = self.0[index];
+        known.ours.or_else(|| Some(vote(answer?)? || known.maybe_done))
+    }
+
+    /// Whether the present try may end with these answers.
+    pub(super) fn is_decided(&self, answers: &Answers<bool>) -> bool {
+        let votes = votes_with(answers, |index, answer| self.ours(index, answer));
+        votes.outcome().is_some() || votes.open == 0
+    }
+
+    /// Adds the answers of a try. Returns what has become of the lock, or the fault for which to try again.
+    pub(super) fn add(&mut self, answers: Answers<bool>) -> Result<Released, Fault> {
+        let (votes, mut faults) =
+            (votes_with(&answers, |index, answer| self.ours(index, answer)), Vec::new());
+        for (index, answer) in answers.into_iter().enumerate() {
+            self.0[index].ours = self.ours(index, answer.as_ref());
+            if let Some(Err(fault)) = answer {
+                self.0[index].maybe_done |= fault.maybe_done;
+                faults.push(fault);
+            }
+        }
+        match votes.outcome() {
+            Some(true) => Ok(Released::Yes),
+            Some(false) => Ok(Released::Lost),
+            None if votes.yes + votes.no >= Votes::majority(votes.nodes) => {
+                Ok(Released::Undecided(Fault::joined("some nodes did not have it", &faults)))
+            }
+            None => {
+                let maybe_done = self.0.iter().any(|known| known.maybe_done);
+                Err(Fault { maybe_done, ..fault_of("too few nodes have confirmed it", votes.nodes, faults) })
+            }
+        }
+    }
 }
 
 /// Releases the lock on all nodes, until a majority has confirmed it. If Redis is unreachable, retries for two seconds,
@@ -49,7 +97,7 @@ pub fn release(
 ) -> Released {
     let mut limit = until.max(BootTime::now() + RETRY_FOR);
     let mut between = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
-    let mut known = vec![Known::default(); nodes.count()];
+    let mut tally = Tally::new(nodes.count());
     let mut probed = false;
     loop {
         if nodes.must_merge_clusters() {
@@ -57,43 +105,25 @@ pub fn release(
                 return Released::Interrupted;
             }
             // Redis may have executed the releases sent so far.
-            known = vec![Known { ours: None, maybe_done: true }; nodes.count()];
+            tally = Tally(vec![Known { ours: None, maybe_done: true }; nodes.count()]);
         }
-        let majority = Votes::majority(known.len());
-        let mut round = nodes.begin(Release { key, token, undoes: false, records }, limit);
-        let answered = nodes.finish(&mut round, BootTime::NEVER, interrupt, |answers| {
-            let answered = answers
-                .iter()
-                .zip(&known)
-                .filter(|(answer, known)| known.ours.is_some() || matches!(answer, Some(Ok(_))));
-            answered.count() >= majority
-        });
+        let request = Release { key, token, undoes: false, records };
+        let mut round = nodes.begin(request, limit.max(BootTime::now() + SHORTEST_TRY));
+        let answered =
+            nodes.finish(&mut round, BootTime::NEVER, interrupt, |answers| tally.is_decided(answers));
         if answered.is_err() {
             return Released::Interrupted;
         }
         if nodes.must_merge_clusters() {
             continue;
         }
-        let mut faults = Vec::new();
-        for (known, answer) in known.iter_mut().zip(round.answers) {
-            match answer {
-                Some(Ok(answer)) => known.ours = known.ours.or(Some(answer.reply || known.maybe_done)),
-                Some(Err(fault)) if fault.kind == FaultKind::NotALock => {
-                    known.ours = known.ours.or(Some(false));
-                }
-                Some(Err(fault)) => {
-                    known.maybe_done |= fault.maybe_done;
-                    faults.push(fault);
-                }
-                None => {}
+        let fault = match tally.add(round.answers) {
+            Ok(released) => {
+                nodes.linger(interrupt);
+                return released;
             }
-        }
-        if known.iter().filter(|known| known.ours.is_some()).count() >= majority {
-            nodes.linger(interrupt);
-            let lost = known.iter().filter(|known| known.ours == Some(false)).count();
-            return if lost > known.len() - majority { Released::Lost } else { Released::Yes };
-        }
-        let fault = fault_of("too few nodes have confirmed it", known.len(), faults);
+            Err(fault) => fault,
+        };
         let next = BootTime::now() + between.pause();
         if fault.kind == FaultKind::Denied(Denied::Key) && nodes.may_use(SideKey::Runs) {
             // An ACL that lists the side keys one by one may predate `K:runs`.
@@ -107,8 +137,7 @@ pub fn release(
             }
             limit = limit.max(BootTime::now() + RETRY_FOR);
         } else if !fault.kind.is_temporary() || next >= limit {
-            let maybe_done = known.iter().any(|known| known.maybe_done);
-            return Released::Unconfirmed(Fault { maybe_done, ..fault });
+            return Released::Unconfirmed(fault);
         } else if pause(next, interrupt).is_err() {
             return Released::Interrupted;
         }

@@ -2,12 +2,11 @@
 
 use super::inspect::inspect;
 use super::options::{Held, LockOptions};
-use super::round::{too_few_answers, votes};
+use super::round::{is_decided, too_few_answers, vote, votes, votes_with};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Lease, Occupant};
 use crate::node::{
-    Answer, Answers, Busy, Extend, Fault, FaultKind, Interrupted, Nodes, Ownership, Repair, Repaired, pause,
-    pause_for,
+    Answer, Busy, Extend, Fault, Interrupted, Nodes, Ownership, Repair, Repaired, pause, pause_for,
 };
 use crate::threads::spawn_quiet;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -273,9 +272,8 @@ impl RenewerThread {
             outer_runs: &self.options.outer_runs,
         };
         let mut round = nodes.begin(request, limit);
-        let now = |answers: &Answers<Ownership>| votes(answers, |_, answer| is_ours(answer)).outcome();
-        nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |answers| now(answers).is_some())?;
-        if now(&round.answers) == Some(true) && ttl != CHECK_ONLY_TTL {
+        nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, is_decided)?;
+        if votes(&round.answers).outcome() == Some(true) && ttl != CHECK_ONLY_TTL {
             let ours =
                 round.answers.iter().flatten().flatten().filter(|answer| answer.reply != Ownership::NotOurs);
             self.held.lease =
@@ -285,11 +283,11 @@ impl RenewerThread {
             // The lease is extended. Wait for the remaining replies, which show where the lock must be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
-        let standing = votes(&round.answers, |index, answer| {
-            is_ours(answer).or(self.forgotten.contains(&index).then_some(false))
+        let standing = votes_with(&round.answers, |index, answer| {
+            vote(answer?).or(self.forgotten.contains(&index).then_some(false))
         });
         for (index, answer) in round.answers.iter().enumerate() {
-            if let Some(ours) = answer.as_ref().and_then(is_ours) {
+            if let Some(ours) = answer.as_ref().and_then(vote) {
                 self.forgotten.retain(|forgotten| *forgotten != index);
                 self.forgotten.extend((!ours).then_some(index));
             }
@@ -315,7 +313,8 @@ impl RenewerThread {
     fn restore(&mut self, nodes: &mut Nodes) -> Result<(), Interrupted> {
         let request = Repair {
             key: &self.options.slots[self.held.slot],
-            value: &self.held.value,
+            token: self.held.value.token(),
+            value: Some(&self.held.value),
             ttl: self.options.timing.ttl(),
             fencing: self.held.fencing,
             newest: None,
@@ -338,13 +337,5 @@ impl RenewerThread {
             Ok(found) => NewOwner::Holder(found.busy),
             Err(_) => NewOwner::Unknown,
         }));
-    }
-}
-
-/// Returns `None` (unknown) for a fault, except when the key now holds data that is not a lock.
-fn is_ours(answer: &Result<Answer<Ownership>, Fault>) -> Option<bool> {
-    match answer {
-        Ok(answer) => Some(answer.reply != Ownership::NotOurs),
-        Err(fault) => (fault.kind == FaultKind::NotALock).then_some(false),
     }
 }

@@ -1,22 +1,77 @@
-//! What a majority of the nodes says.
+//! What a majority of the nodes says, and when a round is decided.
+//!
+//! An answer is a yes, a no, or a fault, which is neither. A round may end only when no missing answer could change
+//! what it comes to: when answers differ, the missing one decides.
 
 use crate::lease::Votes;
-use crate::node::{Answer, Answers, Fault};
+use crate::node::{Answer, Answers, Fault, FaultKind, Grant, Ownership, Repaired};
 
-/// Counts the votes of a round. `vote` returns `None` for an answer that is neither yes nor no.
-pub(super) fn votes<T>(
+/// A reply that counts as a yes or a no.
+pub(super) trait Ballot {
+    fn is_yes(&self) -> bool;
+}
+
+impl Ballot for bool {
+    fn is_yes(&self) -> bool {
+        *self
+    }
+}
+
+impl Ballot for Grant {
+    fn is_yes(&self) -> bool {
+        self.is_ours()
+    }
+}
+
+impl Ballot for Ownership {
+    fn is_yes(&self) -> bool {
+        *self != Self::NotOurs
+    }
+}
+
+impl Ballot for Repaired {
+    /// A node on which the lock had to be restored does not show that we have held it all along.
+    fn is_yes(&self) -> bool {
+        *self == Self::Held
+    }
+}
+
+/// `None` for a fault, unless that says that the key holds data which is no lock.
+pub(super) fn vote<T: Ballot>(answer: &Result<Answer<T>, Fault>) -> Option<bool> {
+    match answer {
+        Ok(answer) => Some(answer.reply.is_yes()),
+        Err(fault) => (fault.kind == FaultKind::NotALock).then_some(false),
+    }
+}
+
+pub(super) fn votes<T: Ballot>(answers: &Answers<T>) -> Votes {
+    votes_with(answers, |_, answer| answer.and_then(vote))
+}
+
+/// Counts the votes that `vote` finds for each node's index and answer.
+pub(super) fn votes_with<T>(
     answers: &Answers<T>,
-    vote: impl Fn(usize, &Result<Answer<T>, Fault>) -> Option<bool>,
+    vote: impl Fn(usize, Option<&Result<Answer<T>, Fault>>) -> Option<bool>,
 ) -> Votes {
     let mut votes = Votes { nodes: answers.len(), ..Votes::default() };
     for (index, answer) in answers.iter().enumerate() {
-        match answer.as_ref().and_then(|answer| vote(index, answer)) {
+        match vote(index, answer.as_ref()) {
             Some(true) => votes.yes += 1,
             Some(false) => votes.no += 1,
-            None => {}
+            None => votes.open += usize::from(answer.is_none()),
         }
     }
     votes
+}
+
+/// Whether a round with these answers may end.
+pub(super) fn is_decided<T: Ballot>(answers: &Answers<T>) -> bool {
+    votes(answers).is_final()
+}
+
+/// Whether a majority says yes. Fails if that depends on the nodes that failed.
+pub(super) fn decision<T: Ballot>(answers: Answers<T>) -> Result<bool, Fault> {
+    votes(&answers).outcome().ok_or_else(|| too_few_answers(answers))
 }
 
 /// The fault of a round without a majority: the only node's fault, or `fact` followed by the fault of each node.

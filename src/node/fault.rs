@@ -156,8 +156,8 @@ impl Fault {
     }
 
     /// A side key of the lock has a value that is not ours.
-    pub(super) fn foreign_side_key(key: &Key, side_key: SideKey) -> Self {
-        let name = quote(&key.side_key(side_key));
+    pub(super) fn foreign_side_key(name: &[u8], side_key: SideKey) -> Self {
+        let name = quote(name);
         let (what, hint) = match side_key {
             SideKey::Fence => {
                 ("the counter of fencing tokens", ", or turn fencing tokens off with --no-trace")

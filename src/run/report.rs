@@ -31,7 +31,7 @@ impl<'a> RunReport<'a> {
     /// Reports that the stop signal was sent.
     pub(super) fn tell_stopped(&self, slot: usize) {
         let (program, key) = (self.program(), &self.config.options.slots[slot]);
-        say(&format!("asked {program} to end, as requested by redlock-run stop {key}"));
+        say(&format!("asked {program} to end, as requested by redlock-run stop {}", messages::argument(key)));
     }
 
     /// Reports an event of the renewer, before `lock` has followed it.
@@ -178,6 +178,9 @@ impl<'a> RunReport<'a> {
                 say(&format!(
                     "lock {key} was lost while {program} ran: the key was not ours any more at the end"
                 ));
+            }
+            Some(Released::Undecided(fault)) => {
+                say(&format!("released lock {key}, but cannot tell whether it was ours to the end: {fault}"));
             }
             Some(Released::Unconfirmed(fault)) => {
                 say(&format!("could not release lock {key} ({fault}); it {}", expires()));

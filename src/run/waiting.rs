@@ -4,22 +4,26 @@ use super::tick::{tell_done, tell_if_late};
 use crate::child::was_started_by;
 use crate::config::{RunConfig, Verbosity};
 use crate::duration::show;
-use crate::escape::{escape, quote};
+use crate::escape::quote;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Newest, SideKey};
 use crate::lock::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
-use crate::messages::{fault, held, held_by, hint, holder, no_expiry, no_redis_named, status};
+use crate::messages::{
+    argument, fault, held, held_by, hint, holder, no_expiry, no_redis_named, outdated, status,
+};
 use crate::node::{Busy, Fault};
 use crate::stderr::{self, say};
 use nix::unistd::{getpgrp, tcgetpgrp};
 use std::io::IsTerminal;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// A shorter wait is not worth a message.
 const FIRST: Duration = Duration::from_millis(400);
 
 /// In a log, the message is repeated after these times, and then every minute.
 const AGAIN: [Duration; 3] = [Duration::from_secs(10), Duration::from_secs(30), Duration::from_secs(60)];
+
+/// A run inside a lock says after this time that it waits, wherever its messages go.
+const INSIDE_A_LOCK: Duration = Duration::from_secs(10);
 
 /// Prints progress messages while a run waits for its lock.
 ///
@@ -41,6 +45,8 @@ pub(super) struct Waiting<'a> {
     next: Duration,
     /// A transient line is on the terminal.
     showing: bool,
+    /// The warning of a deadlock has been printed.
+    warned: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,7 +72,7 @@ impl<'a> Waiting<'a> {
             (Form::Outages, AGAIN[1])
         };
         let started = Instant::now();
-        Self { config, started, form, told: None, away: None, next, showing: false }
+        Self { config, started, form, told: None, away: None, next, showing: false, warned: false }
     }
 
     /// Tells a person at a terminal where the line does something else than it seems to.
@@ -99,6 +105,7 @@ impl<'a> Waiting<'a> {
                 if outer_holder(&self.config.options, busy).is_some() {
                     return false;
                 }
+                self.warn_of_deadlock(busy);
                 // A background run stays silent, so as not to disturb the user's typing.
                 let may_tell = self.form != Form::Outages && !in_background();
                 if may_tell && self.is_due(holder(busy)) {
@@ -123,14 +130,26 @@ impl<'a> Waiting<'a> {
                     self.next = self.following();
                 }
             }
-            Progress::CannotBeWoken if self.config.verbosity > Verbosity::Quiet => {
+            Progress::CannotBeWoken(name) if self.config.verbosity > Verbosity::Quiet => {
                 let key = self.config.options.key();
-                let name = quote(&key.side_key(SideKey::Wake));
+                let name = quote(name);
                 say(&format!("{name} cannot be used: polling for lock {key}"));
             }
-            Progress::CannotBeWoken => {}
+            Progress::CannotBeWoken(_) => {}
         }
         true
+    }
+
+    /// Says once that this run waits while an outer run holds another lock. Two such runs may wait for each other.
+    fn warn_of_deadlock(&mut self, busy: &Busy) {
+        let options = &self.config.options;
+        let is_due = !options.outer_runs.is_empty() && self.waited() >= INSIDE_A_LOCK;
+        if is_due && self.config.verbosity > Verbosity::Quiet && !std::mem::replace(&mut self.warned, true) {
+            let advice =
+                "if that run waits for our lock, neither goes on: take locks in one order, or add --wait";
+            let (fact, waited) = (held_by(options.key(), busy), show(self.waited()));
+            say(&format!("{fact}; waited {waited} inside another lock\n{}", hint(advice)));
+        }
     }
 
     /// Whether a message about `subject` is due. After the first message, a change of subject is due at once.
@@ -171,7 +190,12 @@ impl<'a> Waiting<'a> {
             NotAcquired::Done(tick_record, requested_at) => {
                 tell_done(self.config, &tick_record, requested_at).into()
             }
-            NotAcquired::Outdated(newest) => tell_outdated(self.config, &newest),
+            NotAcquired::Outdated(newest, name) => {
+                if self.config.verbosity > Verbosity::Quiet {
+                    say(&format!("nothing to do: {}", outdated(self.config.options.key(), &newest, &name)));
+                }
+                ExitStatus::Success.into()
+            }
             NotAcquired::Fault(fault) => self.give_up(&fault),
         })
     }
@@ -211,7 +235,7 @@ impl<'a> Waiting<'a> {
                 say(&held(key, busy));
             } else {
                 let (waited, holder) = (show(self.waited()), holder(busy));
-                let hint = hint(&format!("redlock-run status {}", escape(key.as_bytes())));
+                let hint = hint(&format!("redlock-run status {}", argument(key)));
                 say(&format!("gave up on lock {key} after {waited}; still held by {holder}\n{hint}"));
             }
         }
@@ -254,18 +278,4 @@ fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
     let holder = busy.occupant.holder()?;
     (holder.host() == options.holder.host() && was_started_by(holder.pid, options.key().as_bytes()))
         .then_some(holder.pid)
-}
-
-/// A newer run of `--newest` was started before this one.
-fn tell_outdated(config: &RunConfig, newest: &Newest) -> Ending {
-    if config.verbosity > Verbosity::Quiet {
-        let holder = escape(newest.holder.user_at_host.as_bytes());
-        let ago = newest.holder.held_for(SystemTime::now()).map(|ago| format!(" {} ago", show(ago)));
-        let (number, key, ago) = (newest.number, config.options.key(), ago.unwrap_or_default());
-        let name = quote(&key.side_key(SideKey::Newest));
-        let hint =
-            hint(&format!("to roll back, omit --newest; to restart the numbering, delete {name} in Redis"));
-        say(&format!("nothing to do: {holder} started a newer run ({number}) of {key}{ago}\n{hint}"));
-    }
-    ExitStatus::Success.into()
 }

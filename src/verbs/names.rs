@@ -3,10 +3,11 @@
 use super::client::Client;
 use super::slots::{self, Trust};
 use crate::clock::BootTime;
+use crate::escape::shell_word;
 use crate::exit_status::UserError;
-use crate::lease::Key;
-use crate::lock::list;
-use crate::node::Fault;
+use crate::lease::{Key, hash};
+use crate::lock::{list, retrying};
+use crate::node::{Denied, Fault, FaultKind, Interrupt, Nodes};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -37,6 +38,21 @@ impl Names {
         self.has_patterns() || self.keys.len() > 1
     }
 
+    /// The same for the same names, in any order.
+    pub(super) fn hash(&self) -> u64 {
+        hash(self.sorted().into_iter())
+    }
+
+    /// The names as the last arguments of a command to paste.
+    pub(super) fn as_arguments(&self) -> String {
+        let dashes = self.sorted().iter().any(|name| name.starts_with(b"-")).then(|| "--".to_owned());
+        dashes.into_iter().chain(self.sorted().into_iter().map(shell_word)).collect::<Vec<_>>().join(" ")
+    }
+
+    fn sorted(&self) -> BTreeSet<&[u8]> {
+        self.keys.iter().map(Key::as_bytes).chain(self.patterns.iter().map(Vec::as_slice)).collect()
+    }
+
     pub(super) fn is_exact(&self, key: &Key) -> bool {
         self.keys.contains(key)
     }
@@ -44,8 +60,18 @@ impl Names {
 
 /// Returns the exact keys and the locks that match the patterns, sorted by name; and a pattern that matched nothing, if
 /// any. Unless a single exact key was given, a lock with slots is returned with all of them.
-pub(super) fn find<'a>(client: &mut Client, names: &'a Names) -> Result<(Vec<Key>, Option<&'a [u8]>), Fault> {
-    let Client { nodes, signals, .. } = client;
+/// Outlasts an outage until `until`.
+pub(super) fn find<'a>(client: &mut Client, names: &'a Names, until: BootTime) -> Result<Found<'a>, Fault> {
+    retrying(until, &mut client.signals, |signals| find_once(&mut client.nodes, names, signals))
+}
+
+type Found<'a> = (Vec<Key>, Option<&'a [u8]>);
+
+fn find_once<'a>(
+    nodes: &mut Nodes,
+    names: &'a Names,
+    signals: &mut dyn Interrupt,
+) -> Result<Found<'a>, Fault> {
     let (mut keys, mut unmatched) = (names.keys.clone(), None);
     for pattern in &names.patterns {
         match list(nodes, pattern, signals)? {
@@ -55,7 +81,12 @@ pub(super) fn find<'a>(client: &mut Client, names: &'a Names) -> Result<(Vec<Key
     }
     if names.may_be_several() {
         // If this user lacks the right to SCAN, `slots::count` still probes the first slots.
-        let mut slots = list(nodes, b"*:slot:*", signals).unwrap_or_default();
+        let mut slots = match list(nodes, b"*:slot:*", signals) {
+            Err(fault) if matches!(fault.kind, FaultKind::Denied(Denied::Command | Denied::NotOffered)) => {
+                BTreeSet::new()
+            }
+            listed => listed?,
+        };
         slots.retain(|slot| keys.contains(&slot.without_slot()));
         keys.extend(slots);
         // Read the slot count from every slot, since some records may have been written before `--slots` was changed.

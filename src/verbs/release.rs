@@ -6,10 +6,10 @@ use crate::cli::ReleaseArgs;
 use crate::clock::BootTime;
 use crate::config;
 use crate::exit_status::{Ending, ExitStatus, usage};
-use crate::lease::{Key, Occupant, Token};
-use crate::lock::{self, Forced, Released, inspect, release as give_back};
+use crate::lease::{Key, Occupant, Token, holders_token};
+use crate::lock::{self, Forced, Released, inspect, release as give_back, retrying};
 use crate::messages;
-use crate::node::{Fault, Interrupted, pause, pause_for};
+use crate::node::{Fault, Interrupted, pause_for};
 use crate::stderr::{flush, say};
 use anyhow::{Context, Result};
 use std::io::{BufRead, IsTerminal};
@@ -40,22 +40,17 @@ pub(super) fn release(args: &ReleaseArgs) -> Result<Ending> {
 /// Releases those of the named locks that are held with `token`.
 fn release_ours(client: &mut Client, names: &Names, token: Token) -> Result<ExitStatus, Fault> {
     let until = BootTime::now() + RETRY_FOR;
-    let keys = loop {
-        let fault = match names::find(client, names) {
-            Ok((keys, _)) => break keys,
-            Err(fault) => fault,
-        };
-        if !fault.kind.is_temporary() || BootTime::now() >= until {
-            let text = format!("{}; the locks stay until {}", fault.text, messages::end_of(token));
-            return Err(Fault { text, ..fault });
-        }
-        pause(BootTime::now() + RETRY_FOR / 50, &mut client.signals)?;
+    let stay = |fault: Fault| Fault {
+        text: format!("{}; the locks stay until {}", fault.text, messages::end_of(token)),
+        ..fault
     };
+    let (keys, _) = names::find(client, names, until).map_err(stay)?;
+    let taken = if names.may_be_several() { taken(client, &keys, names, token).map_err(stay)? } else { None };
     let until = BootTime::now() + RETRY_FOR;
     let (mut released, mut lost) = (0, false);
     for (index, key) in keys.iter().enumerate() {
         match give_back(&mut client.nodes, key, token, None, until, &mut client.signals) {
-            Released::Yes => released += 1,
+            Released::Yes | Released::Undecided(_) => released += 1,
             // A pattern may also match locks that were never held with this token.
             Released::Lost if !names.is_exact(key) => {}
             Released::Lost => {
@@ -67,11 +62,32 @@ fn release_ours(client: &mut Client, names: &Names, token: Token) -> Result<Exit
         }
     }
     client.warn_of_default_url();
+    if let Some(taken) = taken.filter(|taken| released < *taken) {
+        say(&format!(
+            "released {released} of the {taken} locks that were taken; the others were not held any more"
+        ));
+        return Ok(ExitStatus::LockLost);
+    }
     if names.has_patterns() {
         let locks = if released == 1 { "1 lock".to_owned() } else { format!("{released} locks") };
         say(&format!("released {locks}"));
     }
     Ok(if lost || released == 0 { ExitStatus::LockLost } else { ExitStatus::Success })
+}
+
+/// How many locks `acquire` took, if it was given the same names. Each of those locks says so.
+fn taken(client: &mut Client, keys: &[Key], names: &Names, token: Token) -> Result<Option<usize>, Fault> {
+    for key in keys {
+        let found = retrying(BootTime::now() + RETRY_FOR, &mut client.signals, |signals| {
+            inspect(&mut client.nodes, key, &[], BootTime::NEVER, signals)
+        })?;
+        if let Some(holder) = found.busy.occupant.holder()
+            && holders_token(&found.busy.value) == Some(token)
+        {
+            return Ok(holder.batch.filter(|batch| batch.names == names.hash()).map(|batch| batch.locks));
+        }
+    }
+    Ok(None)
 }
 
 fn unconfirmed(left: &[Key], token: Token, fault: Fault) -> Fault {

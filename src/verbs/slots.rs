@@ -5,7 +5,7 @@ use crate::clock::BootTime;
 use crate::config::MOST_SLOTS;
 use crate::lease::{Key, Occupant, SideKey};
 use crate::lock::inspect;
-use crate::node::{Fault, FaultKind, Interrupt, Nodes};
+use crate::node::{Denied, Fault, FaultKind, Interrupt, Nodes};
 use std::time::Duration;
 
 /// How many slots to probe: a run starts at a random one.
@@ -40,7 +40,7 @@ pub(super) fn count(
         let found = match inspect(nodes, &slot, &[SideKey::Last], limit, interrupt) {
             Err(fault) if fault.kind == FaultKind::Interrupted => return Err(fault),
             // Further slots may be denied to this user, or lie on a server of a cluster that is down.
-            Err(fault) if !fault.kind.is_temporary() || newest.is_some() => break,
+            Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) || newest.is_some() => break,
             found => found?,
         };
         if found.busy.occupant.holder().is_some() {

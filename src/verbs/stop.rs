@@ -12,8 +12,8 @@ use crate::duration::show;
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::{Backoff, Holder, Key, Occupant, SideKey, Token, holders_token};
-use crate::lock::{Asked, ask_to_stop, inspect};
-use crate::messages;
+use crate::lock::{Asked, ask_to_stop, inspect, retrying};
+use crate::messages::{self, argument};
 use crate::node::{Fault, FaultKind, KeyState, pause};
 use crate::stderr::say;
 use anyhow::Result;
@@ -33,7 +33,7 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
         let is_free = matches!(status, ExitStatus::Success | ExitStatus::Negative);
         if is_free && let Some(count) = first_of_slots(&mut client, &key) {
             let fact = format!("lock {key} has {count} slots, and stop applies to the first only");
-            say(&format!("{fact}; for the next one, run redlock-run stop {}", key.slot(2)));
+            say(&format!("{fact}; for the next one, run redlock-run stop {}", argument(&key.slot(2))));
         }
         Ok(status)
     })
@@ -41,17 +41,18 @@ pub(super) fn stop(args: &StopArgs) -> Result<Ending> {
 
 fn stop_job(client: &mut Client, key: &Key, limit: Option<Duration>) -> Result<ExitStatus, Fault> {
     let began = BootTime::now();
-    let found = inspect_lock(client, key)?;
+    let limit = limit.map_or(BootTime::NEVER, |limit| began + limit);
+    let found = inspect_lock(client, key, limit)?;
     client.warn_of_default_url();
     let (token, holder) = match job(key, &found) {
         Ok(job) => job,
         Err(status) => return Ok(status),
     };
-    if !wait_for_end(client, key, token, &holder, limit.map_or(BootTime::NEVER, |limit| began + limit))? {
+    if !wait_for_end(client, key, token, &holder, limit)? {
         say(&format!("it still runs after {}", show(BootTime::now().after(began))));
         return Ok(ExitStatus::Busy);
     }
-    let last = match inspect_lock(client, key) {
+    let last = match inspect_lock(client, key, limit) {
         Err(fault) if fault.kind == FaultKind::Interrupted => return Err(fault),
         found => found.ok().and_then(|found| found.last),
     };
@@ -61,16 +62,22 @@ fn stop_job(client: &mut Client, key: &Key, limit: Option<Duration>) -> Result<E
     Ok(ExitStatus::Success)
 }
 
-fn inspect_lock(Client { nodes, signals, .. }: &mut Client, key: &Key) -> Result<KeyState, Fault> {
+fn inspect_lock(
+    Client { nodes, signals, .. }: &mut Client,
+    key: &Key,
+    limit: BootTime,
+) -> Result<KeyState, Fault> {
     nodes.merge_clusters(signals)?;
-    inspect(nodes, key, &[SideKey::Last], BootTime::NEVER, signals)
+    retrying(limit.min(BootTime::now() + OUTAGE), signals, |signals| {
+        inspect(nodes, key, &[SideKey::Last], BootTime::NEVER, signals)
+    })
 }
 
 /// Returns the token and holder of the lock. If no job holds it, prints why and returns the exit status.
 fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
     let (fact, status) = match &found.busy.occupant {
         Occupant::Nobody if key.as_bytes().contains(&b'*') => {
-            let hint = messages::hint(&format!("redlock-run status {key} lists the names"));
+            let hint = messages::hint(&format!("redlock-run status {} lists the names", argument(key)));
             (format!("stop takes the exact name of one lock, not a pattern\n{hint}"), ExitStatus::Usage)
         }
         Occupant::Nobody if found.last.is_none() => {
@@ -78,7 +85,8 @@ fn job(key: &Key, found: &KeyState) -> Result<(Token, Holder), ExitStatus> {
         }
         Occupant::Nobody => (format!("lock {key} is free: no job holds it"), ExitStatus::Negative),
         Occupant::Acquire(_) => {
-            let release = messages::hint(&format!("to free the lock: redlock-run release --force {key}"));
+            let release =
+                messages::hint(&format!("to free the lock: redlock-run release --force {}", argument(key)));
             (
                 format!("{}: there is no job to end\n{release}", messages::held_by(key, &found.busy)),
                 ExitStatus::Negative,
@@ -115,7 +123,9 @@ fn wait_for_end(
                     say(&format!("asked {} to end", holder.describe()));
                 }
             }
-            Err(fault) if !fault.kind.is_temporary() || now.after(answered) >= OUTAGE => return Err(fault),
+            Err(fault) if !fault.kind.is_temporary() || now >= limit.min(answered + OUTAGE) => {
+                return Err(fault);
+            }
             Err(_) => {}
         }
         if now >= limit {

@@ -83,7 +83,7 @@ impl Reader {
             &format!("#!/bin/sh\nexec /usr/bin/redis-cli -s {} \"$@\"\n", server.socket().display()),
         );
         // A job that has run before.
-        server.redis.send(&["SET", "prod-web:fence", "1"]);
+        server.redis.send(&["SET", "prod-web:fence", "1798226275225092", "EX", "600"]);
         std::os::unix::fs::symlink("/bin/sleep", dir.path().join("bin/nap")).expect("a link");
         Self { dir, server }
     }

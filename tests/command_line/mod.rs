@@ -16,6 +16,8 @@ mod completions;
 mod default_address;
 /// The commands of the documentation.
 pub(crate) mod documentation;
+/// What we print can be followed without harm.
+mod harmless_hints;
 /// Hosts that only the system's own resolver knows.
 mod host_names;
 /// What scripts rely on: options, verbs, variables, statuses, JSON.

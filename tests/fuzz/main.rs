@@ -21,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 use redis::{Parser, Value};
 use redlock_run::clock::BootTime;
 use redlock_run::config::Settings;
-use redlock_run::lease::{Condition, Holder, Key, OuterRuns, Period, SideKey, Token};
+use redlock_run::lease::{Condition, Holder, Key, OuterRuns, Pattern, Period, SideKey, Token};
 use redlock_run::node::{
     Acquire, Address, AwaitRelease, Extend, INFO, Inspect, MEMBERS, Release, Request, Scan,
     side_key_in_cluster,
@@ -106,7 +106,7 @@ fn reply(bytes: &[u8]) {
     read(&Extend { key: &key, token, ttl, outer_runs: &outer_runs }, &reply);
     read(&Release { key: &key, token, undoes: false, records: None }, &reply);
     read(&Inspect { key: &key, side_keys: &[] }, &reply);
-    read(&Scan { cursor: 0, pattern: b"*" }, &reply);
+    read(&Scan { cursor: 0, pattern: &Pattern::new(b"*") }, &reply);
     read(&AwaitRelease { slots: &slots, longest: ttl }, &reply);
     read(&MEMBERS, &reply);
     read(&INFO, &reply);

@@ -26,6 +26,8 @@ mod nested;
 mod newest;
 /// Redis notifies a holder as soon as its lock is lost.
 mod notifications;
+/// A part of the answers is never taken for the whole.
+mod partial_answers;
 /// Pausing jobs by acquiring many locks at once.
 mod pause;
 /// A lock lost at a random moment gives exit status 79, even if the job succeeds.

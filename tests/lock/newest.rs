@@ -132,3 +132,34 @@ fn invalid_numbers_and_option_combinations_are_rejected() {
     let outcome = sh(&server, &["--newest", "1"], "true").finish();
     outcome.stderr_contains("'job:newest'").expect_status(76);
 }
+
+#[test]
+fn a_run_that_shares_its_lock_obeys_newest_and_stores_its_number() {
+    for count in [1, 3] {
+        let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
+        let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+        let script = "r() { redlock-run -q -k d \"$@\"; }
+            r --newest 10 true
+            r -- redlock-run -q --newest 5 -k d echo OLD
+            r -- redlock-run --newest 20 -k d echo new
+            r --newest 15 echo OLD
+            export REDLOCK_RUN_HELD=$(redlock-run acquire --ttl 1m d)
+            r -n --newest 15 echo OLD
+            r -n --newest 30 echo newer";
+        let run = Run::of("sh", ["-ec", script]).env("REDLOCK_RUN_URL", urls);
+        run.finish().stdout("new\nnewer\n").expect_status(0);
+    }
+}
+
+#[test]
+fn acquire_of_an_older_number_prints_no_token_and_fails() {
+    let server = Server::start();
+    let acquire = |args: &[&str]| {
+        Run::on(&server, [&["acquire", "-n", "--ttl", "1m", "--newest"], args].concat()).finish()
+    };
+    acquire(&["10", "d"]).any_output().expect_status(0);
+    server.redis.send(&["DEL", "d"]);
+    acquire(&["5", "d"]).stderr_contains("started a newer run (10)").expect_status(75);
+    assert!(!server.redis.exists("d"));
+    acquire(&["11", "d", "e"]).stderr_contains("several locks").expect_status(78);
+}

@@ -1,17 +1,18 @@
 //! Taking the lock, waiting for it where the caller allows.
 
-mod repair;
+pub(super) mod repair;
 mod slots;
-mod verdict;
+pub(super) mod verdict;
 mod wait;
 
 use super::options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
-use super::round::votes;
+use super::retry::SHORTEST_TRY;
+use super::round::{is_decided, votes};
 use crate::clock::{BootTime, since_start};
-use crate::lease::{Backoff, Key, LockValue, Token, up_to};
+use crate::lease::{Backoff, Key, LockValue, Newest, SideKey, Token, up_to};
 use crate::node::{
-    Acquire, Answers, Busy, Denied, Fault, FaultKind, Grant, Interrupt, Interrupted, Never, Nodes, Release,
-    Round, pause,
+    Acquire, Busy, Denied, Fault, FaultKind, Interrupt, Interrupted, Never, Nodes, Release, Repair, Round,
+    pause, side_key_in_cluster,
 };
 use repair::repair;
 use slots::SlotSearch;
@@ -25,9 +26,6 @@ const FIRST_ANSWER: Duration = Duration::from_secs(10);
 
 /// Replaces [`FIRST_ANSWER`] with `--once-per`, capped at the period.
 const TICK_ANSWER: Duration = Duration::from_secs(300);
-
-/// Even the shortest wait gives a healthy Redis this long to answer.
-const SHORTEST_TRY: Duration = Duration::from_millis(100);
 
 /// Timeout of the clean-up after giving up. Requests sent by then reach Redis even if we do not wait for the reply.
 const CLEANUP_TIMEOUT: Duration = Duration::from_millis(250);
@@ -175,11 +173,8 @@ impl<'a> Acquisition<'a> {
 
     /// Waits for the nodes' answers to the present attempt, until its outcome is certain.
     fn receive(&mut self, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
-        let granted = |answers: &Answers<Grant>| {
-            votes(answers, |_, answer| Some(matches!(answer, Ok(answer) if answer.reply.is_ours()))).outcome()
-        };
-        self.nodes.finish_without_silent(&mut self.round, interrupt, |answers| granted(answers).is_some())?;
-        if !self.nodes.must_merge_clusters() && granted(&self.round.answers) != Some(true) {
+        self.nodes.finish_without_silent(&mut self.round, interrupt, is_decided)?;
+        if !self.nodes.must_merge_clusters() && votes(&self.round.answers).outcome() != Some(true) {
             // Wait briefly for the other nodes: their replies may show the holder or the cause of the failure.
             let now = BootTime::now();
             let until = now + SLOW_NODES_TIMEOUT.max(2 * now.after(self.sent_at));
@@ -197,11 +192,20 @@ impl<'a> Acquisition<'a> {
     ) -> Result<Option<Held>, NotAcquired> {
         self.nodes.note_win();
         let lease = self.options.timing.lease(won.since);
-        let must_repair = self.nodes.count() > 1 && won.fencing.is_some() || self.options.newest().is_some();
-        if must_repair && !won.joined {
-            let limit = lease.term_at.min(self.answer_due());
-            let (key, value) = (self.key(), &self.value);
-            match repair(self.nodes, self.options, key, value, won.fencing, limit, interrupt)? {
+        // A run that joins has the outer run's fencing token, which is on all nodes already.
+        let fencing = won.fencing.filter(|_| !won.joined);
+        if self.nodes.count() > 1 && fencing.is_some() || self.options.newest().is_some() {
+            let newest =
+                self.options.newest().map(|number| Newest { number, holder: self.value.holder().clone() });
+            let request = Repair {
+                key: self.key(),
+                token: self.value.token(),
+                value: (!won.joined).then_some(&self.value),
+                ttl: self.options.timing.ttl(),
+                fencing,
+                newest: newest.as_ref(),
+            };
+            match repair(self.nodes, request, lease.term_at.min(self.answer_due()), interrupt)? {
                 Ok(true) => {}
                 Ok(false) => return self.after_split(None, interrupt).map(|()| None),
                 Err(fault) => return self.after_fault(fault, interrupt, report).map(|()| None),
@@ -249,7 +253,11 @@ impl<'a> Acquisition<'a> {
         let slot = self.waiter.wait(self.nodes, slots, self.search.slot(), behind, self.limit, interrupt)?;
         self.search = SlotSearch::new(slots.len(), slot);
         if self.waiter.polls && !polled && !self.waiter.has_no_blpop {
-            report(Progress::CannotBeWoken);
+            let in_cluster =
+                self.nodes.are_clusters().then(|| side_key_in_cluster(self.options.key(), SideKey::Wake));
+            report(Progress::CannotBeWoken(
+                &in_cluster.unwrap_or_else(|| self.options.key().side_key(SideKey::Wake)),
+            ));
         }
         Ok(())
     }

@@ -1,24 +1,24 @@
 //! What the nodes' answers to one attempt mean. Sends nothing and reads no clock.
 
 use crate::clock::BootTime;
-use crate::lease::{Key, LearnedSchedule, LockValue, OuterRuns, Tick, Votes};
+use crate::lease::{Key, LearnedSchedule, LockValue, OuterRuns, Tick, Votes, holders_token};
 use crate::lock::options::NotAcquired;
 use crate::lock::round::fault_of;
 use crate::node::{Answer, Answers, Busy, Fault, Grant};
 
-pub(super) struct Attempt<'a> {
-    pub(super) value: &'a LockValue,
+pub(in crate::lock) struct Attempt<'a> {
+    pub(in crate::lock) value: &'a LockValue,
     /// Earlier attempts whose undo was not confirmed. Some nodes may still store their values.
-    pub(super) unconfirmed: &'a [LockValue],
+    pub(in crate::lock) unconfirmed: &'a [LockValue],
     /// The attempt may take a free lock. If false, it may only join an outer run.
-    pub(super) may_take: bool,
-    pub(super) outer_runs: &'a OuterRuns,
+    pub(in crate::lock) may_take: bool,
+    pub(in crate::lock) outer_runs: &'a OuterRuns,
     /// For messages.
-    pub(super) key: &'a Key,
+    pub(in crate::lock) key: &'a Key,
 }
 
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(in crate::lock) enum Verdict {
     /// A majority has granted it.
     Won(Won),
     /// Another run holds a majority. Includes the index of one of its nodes.
@@ -42,17 +42,17 @@ pub(super) enum Verdict {
 
 /// A lock that a majority has granted.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Won {
+pub(in crate::lock) struct Won {
     /// Just before the first of the requests that won was sent: the lease counts from here.
-    pub(super) since: BootTime,
-    pub(super) fencing: Option<u64>,
+    pub(in crate::lock) since: BootTime,
+    pub(in crate::lock) fencing: Option<u64>,
     /// An outer run shares its lock with us.
-    pub(super) joined: bool,
-    pub(super) ticks: Vec<Option<(Tick, LearnedSchedule)>>,
+    pub(in crate::lock) joined: bool,
+    pub(in crate::lock) ticks: Vec<Option<(Tick, LearnedSchedule)>>,
 }
 
 /// Whether the attempt may have set the key somewhere.
-pub(super) fn may_hold(answers: &Answers<Grant>) -> bool {
+pub(in crate::lock) fn may_hold(answers: &Answers<Grant>) -> bool {
     answers.iter().any(|answer| match answer {
         None => true,
         Some(Ok(answer)) => answer.reply.is_ours(),
@@ -61,7 +61,7 @@ pub(super) fn may_hold(answers: &Answers<Grant>) -> bool {
 }
 
 impl Attempt<'_> {
-    pub(super) fn judge(&self, answers: Answers<Grant>) -> Verdict {
+    pub(in crate::lock) fn judge(&self, answers: Answers<Grant>) -> Verdict {
         let (nodes, majority) = (answers.len(), Votes::majority(answers.len()));
         let mut won = Won { since: BootTime::NEVER, fencing: None, joined: false, ticks: vec![None; nodes] };
         let (mut granted, mut busy, mut faults) = (0, Vec::new(), Vec::new());
@@ -90,21 +90,25 @@ impl Attempt<'_> {
                 Grant::Free => continue,
                 // One such reply is enough, because the other nodes that stored the record may not have answered.
                 Grant::Done(record, at) => return Verdict::Needless(NotAcquired::Done(record, at)),
-                Grant::Outdated(newest) => return Verdict::Needless(NotAcquired::Outdated(newest)),
+                Grant::Outdated(newest, name) => {
+                    return Verdict::Needless(NotAcquired::Outdated(newest, name));
+                }
             }
             (granted, won.since) = (granted + 1, won.since.min(sent_at));
         }
         if granted >= majority {
             return Verdict::Won(won);
         }
-        let held_by = |value: &LockValue| busy.iter().find(|(holder, _)| holder.value == value.text());
+        let held_by = |value: &LockValue| {
+            busy.iter().find(|(holder, _)| holders_token(&holder.value) == Some(value.token()))
+        };
         if let Some((_, index)) = held_by(self.value).filter(|_| nodes > 1) {
             return Verdict::NamedTwice(*index);
         }
         if let Some(at) = self.unconfirmed.iter().position(|value| held_by(value).is_some()) {
             return Verdict::HeldByUs(at);
         }
-        let same = |one: &Busy| busy.iter().filter(|(holder, _)| holder.value == one.value).count();
+        let same = |one: &Busy| busy.iter().filter(|(holder, _)| holder.is_like(one)).count();
         if let Some(at) = busy.iter().position(|(holder, _)| same(holder) >= majority) {
             let (holder, index) = busy.swap_remove(at);
             return Verdict::Busy(holder, index);
@@ -137,8 +141,8 @@ mod tests {
     /// `answers` has one character per node: `t` taken, `j` joined, `f` free, `.` no reply, `!` a fault, `?` a fault
     /// after which the key may be set; `a`, `b` held by another run, `o` by our own attempt, `d` by an earlier one.
     fn verdict(answers: &str, may_take: bool) -> String {
-        let attempt = || Holder::new("u", "h", 1, "p", None).new_attempt(SystemTime::UNIX_EPOCH);
-        let [ours, earlier, a, b] = [attempt(), attempt(), attempt(), attempt()];
+        let attempt = |pid| Holder::new("u", "h", pid, "p", None).new_attempt(SystemTime::UNIX_EPOCH);
+        let [ours, earlier, a, b] = [1, 1, 2, 3].map(attempt);
         let busy = |value: &LockValue| {
             Grant::Busy(Busy {
                 value: value.text().to_vec(),

@@ -32,8 +32,8 @@ pub(super) struct Waiter {
     polling: Backoff,
     /// The index of the node from which we may have consumed a wake-up that no attempt has used yet.
     woken_at: Option<usize>,
-    /// The value last passed to [`Self::has_lasted`], and when it was first seen.
-    seen: Option<(Vec<u8>, BootTime)>,
+    /// The lock last passed to [`Self::has_lasted`], and when it was first seen.
+    seen: Option<(Busy, BootTime)>,
     /// No release can wake us.
     pub(super) polls: bool,
     /// The server or its proxy lacks BLPOP. The user cannot fix that, so no warning is printed.
@@ -53,8 +53,8 @@ impl Waiter {
 
     /// Whether we have seen this value for so long that it is probably a held lock, not a competing attempt.
     pub(super) fn has_lasted(&mut self, busy: &Busy) -> bool {
-        self.seen.take_if(|(value, _)| *value != busy.value);
-        let (_, since) = self.seen.get_or_insert_with(|| (busy.value.clone(), BootTime::now()));
+        self.seen.take_if(|(seen, _)| !seen.is_like(busy));
+        let (_, since) = self.seen.get_or_insert_with(|| (busy.clone(), BootTime::now()));
         BootTime::now() >= *since + UNDONE_WITHIN
     }
 

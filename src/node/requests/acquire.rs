@@ -51,8 +51,8 @@ impl Request for Acquire<'_> {
     }
 
     fn read(&self, reply: Value) -> Result<Grant, Fault> {
-        let foreign =
-            || Fault::foreign_side_key(self.key, self.condition.map_or(SideKey::Fence, Condition::side_key));
+        let side_key = self.condition.map_or(SideKey::Fence, Condition::side_key);
+        let foreign = || Fault::foreign_side_key(&self.key.side_key(side_key), side_key);
         match worded(&reply)? {
             (b"taken", [fencing, requested_at, tick_record]) => {
                 let before = serde_json::from_str::<TickRecord>(&text(tick_record)?).ok();
@@ -90,16 +90,16 @@ impl Request for Acquire<'_> {
                 Err(Fault::new(FaultKind::Misconfigured, text).with_hint("set the clock that is wrong"))
             }
             (b"free", []) => Ok(Grant::Free),
-            (b"foreign", [what]) if text(what)? == "fence" => {
-                Err(Fault::foreign_side_key(self.key, SideKey::Fence))
-            }
-            (b"foreign", [_]) => Err(foreign()),
+            (b"foreign", [what, Value::BulkString(name)]) => Err(Fault::foreign_side_key(
+                name,
+                if text(what)? == "fence" { SideKey::Fence } else { side_key },
+            )),
             (b"done", [Value::BulkString(tick_record), Value::Int(requested_at)]) => {
                 let tick_record = serde_json::from_slice(tick_record).map_err(|_| foreign())?;
                 Ok(Grant::Done(tick_record, requested_at.unsigned_abs()))
             }
-            (b"outdated", [Value::BulkString(newest)]) => {
-                serde_json::from_slice(newest).map(Grant::Outdated).map_err(|_| foreign())
+            (b"outdated", [Value::BulkString(newest), Value::BulkString(name)]) => {
+                Ok(Grant::Outdated(serde_json::from_slice(newest).map_err(|_| foreign())?, name.clone()))
             }
             _ => Err(Fault::unexpected()),
         }
@@ -134,8 +134,8 @@ pub enum Grant {
     Free,
     /// This tick has already been completed. Includes the request time of our run, by the node's clock.
     Done(Box<TickRecord>, u64),
-    /// This newer run has been started.
-    Outdated(Box<Newest>),
+    /// This newer run has been started. Includes the name of the key that says so.
+    Outdated(Box<Newest>, Vec<u8>),
 }
 
 impl Grant {

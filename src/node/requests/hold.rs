@@ -1,6 +1,6 @@
 //! Keeping a lock.
 
-use super::script::{EXTEND, KeyNames, LEASE, REPAIR, STORE, call, json, tokens};
+use super::script::{EXTEND, HAND_OVER, KeyNames, LEASE, REPAIR, STORE, call, json, tokens};
 use super::{Request, TO_HOLD, text};
 use crate::duration::millis;
 use crate::lease::{Key, LockValue, Newest, OuterRuns, SideKey, Token};
@@ -64,7 +64,9 @@ pub enum Ownership {
 /// After a majority has granted the lock, sets it on nodes that lack it and raises their fencing counters.
 pub struct Repair<'a> {
     pub key: &'a Key,
-    pub value: &'a LockValue,
+    pub token: Token,
+    /// `None` for a run that has joined another: only that one may restore the lock.
+    pub value: Option<&'a LockValue>,
     pub ttl: Duration,
     /// The largest fencing token that any node issued.
     pub fencing: Option<u64>,
@@ -78,9 +80,10 @@ impl Request for Repair<'_> {
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let mut wanted = Vec::from_iter(self.fencing.map(|_| SideKey::Fence));
         wanted.extend(self.newest.map(|_| SideKey::Newest));
-        let mut cmd =
-            call(&[LEASE, STORE, REPAIR], self.key, &self.value.token().to_string(), &wanted, names);
-        cmd.arg(millis(self.ttl)).arg(self.value.text()).arg(self.fencing.unwrap_or_default());
+        let mut cmd = call(&[LEASE, STORE, REPAIR], self.key, &self.token.to_string(), &wanted, names);
+        cmd.arg(millis(self.ttl))
+            .arg(self.value.map_or(&b""[..], LockValue::text))
+            .arg(self.fencing.unwrap_or_default());
         cmd.arg(self.newest.map(json)).take()
     }
 
@@ -115,4 +118,39 @@ pub enum Repaired {
     Restored,
     /// The key has another holder.
     NotOurs,
+}
+
+/// Replaces our token with another. The reply says whether the lock has that one now.
+pub struct HandOver<'a> {
+    pub key: &'a Key,
+    pub token: Token,
+    pub successor: Token,
+    pub ttl: Duration,
+}
+
+impl Request for HandOver<'_> {
+    type Reply = bool;
+
+    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+        call(&[HAND_OVER], self.key, &self.token.to_string(), &[], names)
+            .arg(self.successor.to_string())
+            .arg(millis(self.ttl))
+            .take()
+    }
+
+    fn read(&self, reply: Value) -> Result<bool, Fault> {
+        Ok(text(&reply)? == "yes")
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, TO_HOLD)
+    }
+
+    fn effect(&self) -> Effect {
+        Effect::Lengthens
+    }
+
+    fn must_be_replicated(&self, has_it: &bool) -> bool {
+        *has_it
+    }
 }

@@ -1,4 +1,4 @@
-//! Who has a lock, and which locks there are.
+//! Who has a lock.
 
 use super::script::{INSPECT, KeyNames, call};
 use super::{Question, Request, TO_INSPECT, YesNoRequest, left, text};
@@ -24,6 +24,12 @@ impl Busy {
     /// An absent key.
     pub const NOBODY: Self =
         Self { occupant: Occupant::Nobody, value: Vec::new(), expires_in: None, wakes: false };
+
+    /// Whether `other`, from another node, shows the same lock. The values of our own may differ in more than that: a
+    /// node may have missed a request to stop, or the end of an outer run.
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.occupant == other.occupant && (self.occupant.holder().is_some() || self.value == other.value)
+    }
 
     /// Reads the three parts in which scripts describe the key.
     pub(super) fn read(kind: &Value, pttl: i64, value: &[u8]) -> Result<Self, Fault> {
@@ -83,55 +89,6 @@ impl KeyState {
     pub const fn nothing() -> Self {
         Self { busy: Busy::NOBODY, last: None, runs: Vec::new(), tick: None }
     }
-
-    /// Whether `other`, from another node, shows the same lock.
-    pub fn is_like(&self, other: &Self) -> bool {
-        self.busy.occupant == other.busy.occupant && self.busy.value == other.busy.value
-    }
-}
-
-/// Finds locks by scanning for their side keys, which outlive a run.
-pub struct Scan<'a> {
-    /// The cursor from the previous reply; 0 at first.
-    pub cursor: u64,
-    /// A Redis glob pattern for lock names.
-    pub pattern: &'a [u8],
-}
-
-impl Request for Scan<'_> {
-    /// The next cursor (0 at the end), and the locks found.
-    type Reply = (u64, Vec<Key>);
-
-    fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
-        let mut cmd = redis::cmd("SCAN");
-        // One pattern for `:fence`, `:last` and `:tick`, and little else.
-        let pattern = [self.pattern, b":[flt][eai][nsc][ctk]*"].concat();
-        cmd.arg(self.cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(1000);
-        cmd
-    }
-
-    fn read(&self, reply: Value) -> Result<Self::Reply, Fault> {
-        let Value::Array(parts) = reply else { return Err(Fault::unexpected()) };
-        let [cursor, Value::Array(names)] = parts.as_slice() else { return Err(Fault::unexpected()) };
-        let cursor = text(cursor)?.parse().map_err(|_| Fault::unexpected())?;
-        let lock = |name: &Value| match name {
-            Value::BulkString(name) => Key::lock_of(name, &[SideKey::Fence, SideKey::Last, SideKey::Tick]),
-            _ => None,
-        };
-        Ok((cursor, names.iter().filter_map(lock).filter(|key| matches(self.pattern, key)).collect()))
-    }
-
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (Key::any(), &["scan"])
-    }
-}
-
-/// Whether the whole name matches: for `*-db`, SCAN also returns `prod-db:test:last`. Patterns with classes or escapes
-/// are not checked, since `glob` reads those differently.
-fn matches(pattern: &[u8], key: &Key) -> bool {
-    let text = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
-    let glob = glob::Pattern::new(&text(pattern)).ok().filter(|glob| !glob.as_str().contains(['[', '\\']));
-    glob.is_none_or(|glob| glob.matches(&text(key.as_bytes())))
 }
 
 /// Tests access to a side key, or with `None` to the lock's key. The request fails if access is denied.

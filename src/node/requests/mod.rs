@@ -5,7 +5,7 @@
 //! | `acquire`, `hold`, `release` | taking a lock, keeping it, giving it back |
 //! | `intervene` | ending another's run, or taking its lock |
 //! | `wait` | waiting for a release |
-//! | `inspect` | who has a lock, and which locks there are |
+//! | `inspect`, `listing` | who has a lock; which locks there are |
 //! | `check` | what only `redlock-run check` asks |
 //! | `script` | how the Lua scripts are put together and sent |
 
@@ -14,6 +14,7 @@ mod check;
 mod hold;
 mod inspect;
 mod intervene;
+mod listing;
 mod release;
 mod script;
 mod wait;
@@ -21,10 +22,11 @@ mod wait;
 pub use acquire::{Acquire, Grant};
 pub(in crate::node) use check::facts;
 pub use check::{Facts, INFO, NEEDED, erase, run_alone};
-pub use hold::{Extend, Ownership, Repair, Repaired};
+pub use hold::{Extend, HandOver, Ownership, Repair, Repaired};
 pub(in crate::node) use inspect::may_use;
-pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Scan};
+pub use inspect::{Busy, Inspect, KeyState, MEMBERS};
 pub use intervene::{delete_lock, request_stop};
+pub use listing::{Beginning, Expires, Found, Scan};
 pub use release::{FinishedTick, Release, RunRecords};
 pub use script::KeyNames;
 pub use wait::{AwaitRelease, Woken, pass_on, put_back};

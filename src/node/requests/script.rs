@@ -74,6 +74,7 @@ parts! {
     EXTEND = "extend",
     FORCE = "force",
     HISTORY = "history",
+    HAND_OVER = "hand_over",
     INSPECT = "inspect",
     LEASE = "lease",
     PASS_ON = "pass_on",
@@ -129,7 +130,7 @@ mod tests {
         let value = Holder::new("", "", 1, "", None).new_attempt(SystemTime::now());
         let (token, ttl, outer_runs) = (value.token(), Duration::from_secs(1), &OuterRuns::default());
         [
-            Repair { key, value: &value, ttl, fencing: Some(1), newest: None }.pack(0, names),
+            Repair { key, token, value: Some(&value), ttl, fencing: Some(1), newest: None }.pack(0, names),
             Acquire { key, token, value: Some(value), ttl, outer_runs, condition: None, age: ttl }
                 .pack(0, names),
             Release { key, token, undoes: false, records: None }.pack(0, names),

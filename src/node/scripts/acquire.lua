@@ -5,18 +5,18 @@
 -- {'busy', type of the key, PTTL, shown(), 1 if a release can wake us}
 -- {'nested'}: an outer run holds the lock, and ours could not record its tick
 -- {'free'}: the request was only to join
--- {'foreign', 'fence'}: another application's data is stored at K:fence
+-- {'foreign', 'fence', its name}: another application's data is stored at K:fence
 -- The TTL is in ms. The value is '' to join only. The condition, if any, is the name of its function.
 local ttl, value, condition = ARGV[2], ARGV[3], ARGV[4]
 local outer = outer_holder()
+local refusal, requested_at, tick_record
+-- Runs that share a lock do not keep each other out, so they could not make one run of a tick.
+if condition and (not outer or condition == 'newest') then refusal, requested_at, tick_record = conditions[condition]() end
+if refusal then return refusal end
 if outer then
-  if condition == 'schedule' then return {'nested'} end
   join()
   return lengthen(ttl) or {'joined', outer}
 end
-local refusal, requested_at, tick_record
-if condition then refusal, requested_at, tick_record = conditions[condition]() end
-if refusal then return refusal end
 if kind ~= 'none' then
   return write_error() or {'busy', kind, redis.call('PTTL', K), shown(), wake_ups() and 1 or 0}
 end
@@ -31,7 +31,7 @@ redis.call('DEL', K)
 local fencing = ''
 if at.f then
   local last = last_fencing()
-  if not last then return {'foreign', 'fence'} end
+  if not last then return {'foreign', 'fence', at.f} end
   -- From 2^53 on, Lua cannot count.
   if last >= 9007199254740991 then last = 0 end
   local _, micros = clock()

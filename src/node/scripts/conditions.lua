@@ -1,16 +1,16 @@
 -- Precedes acquire.lua if the run has a condition. Each function reads its own arguments, from ARGV[5] on, and returns
 -- the reply that refuses the run. Otherwise it may return, after nil, what the reply 'taken' is to carry.
 -- Replies:
--- {'foreign', 'condition'}: another application's data is stored at the condition's side key
+-- {'foreign', 'condition', its name}: another application's data is stored at the condition's side key
 -- {'done', tick record, request time of the run}: this tick has already been completed
 -- {'ahead', this node's time}: the tick of --schedule lies too far in the future
--- {'outdated', value of K:newest}: a newer run has started
+-- {'outdated', value of K:newest, its name}: a newer run has started
 local conditions = {}
 
 -- Returns the record at `name` or '', and the number of its first JSON member, `member`. Or, third, the reply to give.
 local function read_record(name, member)
   local text = redis.pcall('GETRANGE', name, 0, 1100) or ''
-  local foreign = {'foreign', 'condition'}
+  local foreign = {'foreign', 'condition', name}
   if type(text) ~= 'string' then return nil, nil, text.err:find('WRONGTYPE', 1, true) and foreign or text end
   local number = tonumber(text:match('^{"' .. member .. '":(%d+),') or '')
   return text, number, text ~= '' and not number and foreign
@@ -20,7 +20,7 @@ function conditions.newest()
   local ours = tonumber(ARGV[5])
   local record, newest, failure = read_record(at.n, 'newest')
   if failure then return failure end
-  if newest and newest > ours then return write_error() or {'outdated', record} end
+  if newest and newest > ours then return write_error() or {'outdated', record, at.n} end
 end
 
 -- Replies that this tick is done, and passes the wake-up on: the other runs of the tick are to hear it too.

@@ -108,10 +108,17 @@ impl Trial<'_> {
         let (first, value) = self.acquire(Condition::Newest(10))?;
         expect(first.is_ours(), "grant a free lock")?;
         let newest = Some(&Newest { number: 10, holder: self.holder.clone() });
-        self.ask(Repair { key: self.key, value: &value, ttl: TTL, fencing: None, newest })?;
+        self.ask(Repair {
+            key: self.key,
+            token: value.token(),
+            value: Some(&value),
+            ttl: TTL,
+            fencing: None,
+            newest,
+        })?;
         self.release(value.token(), None)?;
         let (older, _) = self.acquire(Condition::Newest(9))?;
-        expect(matches!(older, Grant::Outdated(_)), "skip an older run of --newest")
+        expect(matches!(older, Grant::Outdated(..)), "skip an older run of --newest")
     }
 
     /// Tries each required Redis command separately, so that the error names the denied one, even if runs rarely use it.

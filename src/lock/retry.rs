@@ -1,0 +1,26 @@
+//! Outlasting a short outage.
+
+use crate::clock::BootTime;
+use crate::lease::Backoff;
+use crate::node::{Fault, Interrupt, pause};
+use std::time::Duration;
+
+/// Even the last try before a limit gives Redis this long. Otherwise a timeout would hide what Redis has to say.
+pub(super) const SHORTEST_TRY: Duration = Duration::from_millis(100);
+
+/// Repeats `step` while it fails with a temporary fault, and begins no try after `until`.
+pub fn retrying<T>(
+    until: BootTime,
+    interrupt: &mut dyn Interrupt,
+    mut step: impl FnMut(&mut dyn Interrupt) -> Result<T, Fault>,
+) -> Result<T, Fault> {
+    let mut between = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+    loop {
+        match step(interrupt) {
+            Err(fault) if fault.kind.is_temporary() && BootTime::now() < until => {
+                pause(until.min(BootTime::now() + between.pause()), interrupt)?;
+            }
+            done => return done,
+        }
+    }
+}

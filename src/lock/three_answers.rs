@@ -1,0 +1,135 @@
+//! Each request that goes to several nodes, with every combination and order of three answers.
+//!
+//! A round takes answers as they come, and ends when its rule says so. What it then comes to must be what all three
+//! answers together mean, whichever came first.
+
+use super::acquire::repair::confirmed;
+use super::acquire::verdict::{Attempt, Verdict};
+use super::inspect::agreed;
+use super::intervene::{Asked, Forced, asked, forced};
+use super::release::{Released, Tally};
+use super::round::{decision, is_decided};
+use crate::clock::BootTime;
+use crate::lease::{Holder, Key, Occupant, OuterRuns};
+use crate::node::{Answer, Answers, Busy, Fault, Grant, Ownership, Repaired};
+use std::fmt::Debug;
+use std::time::SystemTime;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Says {
+    Yes,
+    No,
+    Error,
+    /// Its request times out, after all answers of the others.
+    Nothing,
+}
+
+/// Checks `outcome` against `expected`, which gets the numbers of yes and no among all three answers.
+fn check<T, R: Debug + PartialEq>(
+    reply: impl Fn(bool) -> T,
+    may_end: impl Fn(&Answers<T>) -> bool,
+    outcome: impl Fn(Answers<T>) -> R,
+    expected: impl Fn(usize, usize) -> R,
+) {
+    let all = [Says::Yes, Says::No, Says::Error, Says::Nothing];
+    for nodes in (0..64).map(|number| [all[number % 4], all[number / 4 % 4], all[number / 16]]) {
+        for mut order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            order.sort_by_key(|index| nodes[*index] == Says::Nothing);
+            let mut answers = vec![None, None, None];
+            for index in order {
+                answers[index] = Some(match nodes[index] {
+                    Says::Error | Says::Nothing => Err(Fault::split("", &key())),
+                    says => Ok(Answer { reply: reply(says == Says::Yes), sent_at: BootTime::NEVER }),
+                });
+                if may_end(&answers) {
+                    break;
+                }
+            }
+            let count = |what| nodes.iter().filter(|says| **says == what).count();
+            assert_eq!(outcome(answers), expected(count(Says::Yes), count(Says::No)), "{nodes:?} {order:?}");
+        }
+    }
+}
+
+fn key() -> Key {
+    Key::scratch(b"job".to_vec())
+}
+
+fn held() -> Busy {
+    Busy { occupant: Occupant::OtherTool, ..Busy::NOBODY }
+}
+
+/// Yes or no if two say so, else nothing is known.
+fn two_of_three(yes: usize, no: usize) -> Option<bool> {
+    (yes >= 2 || no >= 2).then_some(yes >= 2)
+}
+
+#[test]
+fn acquire_wins_with_two_grants_and_is_busy_only_with_two_refusals() {
+    let value = &Holder::default().new_attempt(SystemTime::UNIX_EPOCH);
+    let (outer_runs, key) = (&OuterRuns::default(), &key());
+    let attempt = Attempt { value, unconfirmed: &[], may_take: true, outer_runs, key };
+    let grant = |yes| if yes { Grant::Taken { fencing: None, tick: None } } else { Grant::Busy(held()) };
+    let outcome = |answers| match attempt.judge(answers) {
+        Verdict::Won(_) => Some(true),
+        Verdict::Busy(..) => Some(false),
+        _ => None,
+    };
+    check(grant, is_decided, outcome, two_of_three);
+}
+
+#[test]
+fn repair_counts_only_with_two_nodes_that_had_the_lock() {
+    for no in [Repaired::NotOurs, Repaired::Restored] {
+        let expected = |yes, no| (yes + no >= 2).then_some(yes >= 2);
+        check(|yes| if yes { Repaired::Held } else { no }, is_decided, |it| confirmed(it).ok(), expected);
+    }
+}
+
+#[test]
+fn a_renewal_and_a_hand_over_know_nothing_unless_two_nodes_agree() {
+    for ours in [Ownership::Ours, Ownership::Shared, Ownership::ToStop] {
+        check(
+            |yes| if yes { ours } else { Ownership::NotOurs },
+            is_decided,
+            |it| decision(it).ok(),
+            two_of_three,
+        );
+    }
+    check(|yes| yes, |_| false, |answers| decision(answers).ok(), two_of_three);
+}
+
+#[test]
+fn a_release_lets_the_third_node_decide() {
+    let outcome = |answers| match Tally::new(3).add(answers) {
+        Ok(Released::Yes) => Ok(Some(true)),
+        Ok(Released::Lost) => Ok(Some(false)),
+        Ok(Released::Undecided(_)) => Ok(None),
+        _ => Err(()),
+    };
+    let expected = |yes, no| if yes + no >= 2 { Ok(two_of_three(yes, no)) } else { Err(()) };
+    check(|yes| yes, |answers| Tally::new(3).is_decided(answers), outcome, expected);
+}
+
+#[test]
+fn a_lock_is_free_only_if_two_nodes_lack_it() {
+    let is_free = |answers: Answers<Busy>| {
+        let found: Vec<_> = answers.iter().flatten().flatten().map(|answer| &answer.reply).collect();
+        (found.len() >= 2).then(|| agreed(found.into_iter(), 3).occupant == Occupant::Nobody)
+    };
+    check(
+        |yes| if yes { held() } else { Busy::NOBODY },
+        |_| false,
+        is_free,
+        |yes, no| (yes + no >= 2).then_some(no >= 2),
+    );
+}
+
+#[test]
+fn stop_and_force_need_two_answers() {
+    let stop = |yes, no| (yes + no >= 2).then_some(if no >= 2 { Asked::Ended } else { Asked::Runs });
+    check(|yes| yes, |_| false, |answers| asked(answers).ok(), stop);
+    let force =
+        |yes, no| (yes + no >= 2).then_some(if yes > 0 { Forced::Freed } else { Forced::ChangedHands });
+    check(|yes| yes, |_| false, |answers| forced(answers).ok(), force);
+}
