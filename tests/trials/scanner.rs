@@ -1,7 +1,7 @@
 //! Scans `/proc` repeatedly to find the processes of each trial's job. One thread does this for all trials.
 //!
 //! A process belongs to a job if its arguments contain the trial's marker but not the program under test. That excludes the
-//! wrapper, the guard, and the child that has not yet executed the job: they have the whole command line.
+//! wrapper, which has the whole command line. The guard is known by its name, and by its parent's arguments.
 
 use std::collections::HashMap;
 use std::fs;
@@ -125,20 +125,18 @@ impl Scanner {
     }
 
     fn classify(&self, pid: i32, stat: &Stat, trees: &[(String, Arc<Tree>)], since: Moment) -> Class {
-        let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        // The guard's child has the guard's name too, until it executes the job. Its parent has no marker.
+        let is_guard = stat.name == GUARD;
+        let described = if is_guard { stat.parent } else { pid };
+        let line = fs::read(format!("/proc/{described}/cmdline")).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
         let Some((_, tree)) = trees.iter().find(|(marker, _)| words.contains(&marker.as_bytes())) else {
-            return Class::Unrelated(since);
+            return if is_guard { Class::Wrapper } else { Class::Unrelated(since) };
         };
         if !words.contains(&self.program.as_bytes()) {
             return Class::Job(Arc::clone(tree));
         }
-        // The guard's child has the guard's name too, until it executes the job.
-        let is_guard = |stat: &Stat| stat.name == GUARD;
-        if is_guard(stat)
-            && tree.guard().is_none()
-            && !Stat::read(stat.parent).is_some_and(|parent| is_guard(&parent))
-        {
+        if is_guard && tree.guard().is_none() {
             tree.record_guard(pid, stat.started);
         }
         Class::Wrapper
