@@ -9,6 +9,7 @@ use redlock_run::node::{
     Access, Acquire, Address, Extend, Grant, Never, Nodes, Ownership, Release, Request, Timeouts,
 };
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, SLEEPS, holding, sh};
 use crate::support::rng::Rng;
 use crate::support::wait::{SOON, stays};
@@ -143,6 +144,9 @@ fn an_inner_run_survives_lost_replies_to_join_renew_and_release() {
 
 #[test]
 fn the_same_key_in_another_database_or_server_is_a_separate_lock() {
+    if !Flavour::Redis6_0.needed_to("select a database") {
+        return;
+    }
     let (server, other) = (Server::start(), Server::start());
     for url in [format!("{}?db=3", server.url()), other.url()] {
         let inner_run = format!("redlock-run --url {url} -n -k {KEY} -c 'echo $REDLOCK_RUN_FENCING_TOKEN'");

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use crate::support::cluster::Cluster;
 use crate::support::fake::Fake;
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{KEY, SLEEPS, sh};
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
@@ -28,6 +29,9 @@ fn time_to_exit(mut run: Running, lose_lock: impl FnOnce()) -> Duration {
 
 #[test]
 fn a_lock_that_is_deleted_or_taken_ends_its_job_at_once() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let server = Server::start();
     for args in [&["DEL", KEY][..], &["SET", KEY, "another's"], &["PEXPIRE", KEY, "1"]] {
         let run = sh(&server, &[], SLEEPS).spawn();
@@ -81,24 +85,36 @@ fn measure_term_latency(servers: &[Server], nodes: u64, urls: &str, options: &[&
 
 #[test]
 fn term_comes_at_once_on_one_node() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let servers = [Server::start()];
     measure_term_latency(&servers, 1, &servers[0].url(), &[]);
 }
 
 #[test]
 fn term_comes_at_once_on_three_nodes() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let servers = [(); 3].map(|()| Server::start());
     measure_term_latency(&servers, 3, &servers.each_ref().map(Server::url).join(" "), &[]);
 }
 
 #[test]
 fn term_comes_at_once_with_sentinel() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let watched = SentinelGroup::start(2, None, None);
     measure_term_latency(&watched.servers, 1, &watched.urls(), &["--sentinel", MASTER]);
 }
 
 #[test]
 fn term_comes_at_once_in_a_cluster() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let cluster = Cluster::start(0);
     measure_term_latency(&cluster.servers, 1, &cluster.url(0), &[]);
 }
@@ -106,6 +122,9 @@ fn term_comes_at_once_in_a_cluster() {
 /// Each renewal of the shared lock notifies the other run.
 #[test]
 fn runs_that_share_a_lock_do_not_notify_each_other_in_a_loop() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let server = Server::start();
     let inner = format!("redlock-run --key {KEY} --ttl 20s -- sh -c '{SLEEPS}'");
     let mut run = sh(&server, &["--ttl", "20s"], &inner).spawn();
@@ -119,6 +138,9 @@ fn runs_that_share_a_lock_do_not_notify_each_other_in_a_loop() {
 
 #[test]
 fn without_acl_rights_for_tracking_a_renewal_detects_the_loss() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let server = Server::start();
     let rights = "+eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush +lpush +lrange";
     let args = ["ACL", "SETUSER", "jobs", "on", ">secret", "~*"].into_iter().chain(rights.split(' '));
@@ -145,6 +167,9 @@ fn a_job_survives_a_proxy_that_disconnects_on_hello() {
 
 #[test]
 fn a_run_resubscribes_after_an_outage() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let _run = sh(&server, &["--ttl", "15s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url()).spawn();
@@ -163,6 +188,9 @@ fn a_run_resubscribes_after_an_outage() {
 /// Simulates a proxy that keeps no connection open.
 #[test]
 fn a_server_that_keeps_disconnecting_is_not_flooded_with_requests() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let server = Server::start();
     let mut run = sh(&server, &["--ttl", "40s"], SLEEPS).spawn();
     run.job();

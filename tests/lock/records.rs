@@ -3,6 +3,7 @@
 use nix::sys::signal::Signal::SIGKILL;
 use serde_json::Value;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::SOON;
 use crate::support::{Server, wait_until};
@@ -114,6 +115,9 @@ fn foreign_data_at_the_history_key_is_kept_and_the_lock_is_released() {
 /// An ACL written for an older version may list each side key, and so lack `KEY:runs`.
 #[test]
 fn without_access_to_the_history_key_the_other_records_are_written() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
     let server = Server::start();
     let keys = ["~job", "~job:wake", "~job:fence", "~job:last", "~job:tick"];
     server.redis.send(&[&["ACL", "SETUSER", "jobs", "on", ">S3cret", "+@all"][..], &keys].concat());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, holding, retry_if_stalled, sh};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Proxy, Running, Server, wait_until};
@@ -190,6 +191,9 @@ fn a_renewal_may_use_the_whole_configured_command_timeout() {
 
 #[test]
 fn a_holder_goes_on_under_memory_pressure() {
+    if !Flavour::Redis6_0.needed_to("limit its memory") {
+        return;
+    }
     let server = Server::start();
     let gate = Gate::new(&server);
     let run = start_job(&server, &["--ttl", "3s"], &gate, &server.url());

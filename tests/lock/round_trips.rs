@@ -2,6 +2,7 @@
 
 use nix::sys::signal::Signal::SIGTERM;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::SOON;
 use crate::support::{Proxy, Run, Server, wait_until};
@@ -45,6 +46,9 @@ fn a_run_with_a_password_costs_two_round_trips() {
 
 #[test]
 fn a_run_with_credentials_in_the_url_costs_two_round_trips() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
     let server = Server::start();
     server.redis.send(&["ACL", "SETUSER", "jobs", "on", ">S3cret", "~job*", "+@all"]);
     let proxy = Proxy::on_port(&server);
@@ -74,6 +78,9 @@ fn an_attempt_on_a_held_lock_costs_one_round_trip() {
 /// A rising error count in Redis triggers monitoring alerts.
 #[test]
 fn holders_and_waiters_cause_no_error_replies() {
+    if !Flavour::Redis6_2.needed_to("count error replies") {
+        return;
+    }
     let server = Server::start();
     let mut holder = holding(&server, &["--ttl", "2s"]);
     let mut waiter = sh(&server, &[], "echo mine").spawn();

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use nix::sys::signal::Signal::SIGTERM;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS};
 use crate::support::lease::assert_dead_before;
 use crate::support::wait::SOON;
@@ -243,6 +244,9 @@ fn a_nested_run_shares_the_outer_runs_lock() {
 
 #[test]
 fn fencing_tokens_grow_whichever_majority_answers() {
+    if !Flavour::Redis6_0.needed_to("catch up, after a stall, with a client that is gone") {
+        return;
+    }
     let servers = servers(3);
     let all_urls = urls(&servers);
     let mut last = 0;
@@ -280,6 +284,9 @@ fn status_reports_the_state_of_the_majority() {
 /// lock stays on that node.
 #[test]
 fn a_waiter_leaves_no_lock_on_a_node_that_was_stalled() {
+    if !Flavour::Redis6_0.needed_to("catch up, after a stall, with a client that is gone") {
+        return;
+    }
     for url in [Server::url, Server::tcp_url] {
         let servers = servers(3);
         for server in &servers[..2] {

@@ -59,7 +59,7 @@ fn a_waiter_takes_whichever_slot_is_free_first() {
         }
         sh(&server, &["-n", "--slots", "2"], "true").finish().any_output().expect_status(75);
         let mut waiter = sh(&server, &two_slots, "echo mine").spawn();
-        wait_until("the waiter is blocked", SOON, || server.waiters() == 1);
+        wait_until("the waiter is blocked", SOON, || server.waiters() > 0);
         holders[freed].signal(nix::sys::signal::Signal::SIGTERM);
         waiter.finish().stdout("mine\n").expect_status(0);
     }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::{SIGINT, SIGKILL, SIGSTOP, SIGTERM};
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{IGNORES_TERM, KEY, SLEEPS, holding, sh};
 use crate::support::wait::SOON;
 use crate::support::{Outcome, Run, Running, Server, wait_until};
@@ -21,6 +22,9 @@ fn wait_for_tracking(server: &Server) {
 
 #[test]
 fn the_job_gets_term_at_once_and_both_stop_and_the_run_report_it() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
     let server = Server::start();
     let mut run = holding(&server, &["--note", "it says \",\"stop\":true,"]);
     wait_for_tracking(&server);
@@ -124,6 +128,9 @@ fn on_several_nodes_a_majority_is_enough() {
 
 #[test]
 fn a_refused_request_is_not_reported_as_sent() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
     let server = Server::start();
     let _run = holding(&server, &[]);
     server.redis.send(&["ACL", "SETUSER", "viewer", "on", ">secret", "~*", "+@all", "-set"]);

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, holding, max_waits_in, sh};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Running, Server, stalls, wait_until};
@@ -182,6 +183,9 @@ fn a_waiter_survives_the_servers_idle_timeout() {
 /// Some proxies lack BLPOP, which is no reason for a warning.
 #[test]
 fn without_blpop_a_waiter_polls_silently() {
+    if !Flavour::Redis6_0.needed_to("rename a command as Redis does") {
+        return;
+    }
     let server = Server::start_with(&["--rename-command", "BLPOP", ""]);
     let mut holder = holding(&server, &[]);
     let mut waiter = sh(&server, &[], "echo mine").spawn();

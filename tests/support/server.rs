@@ -149,6 +149,10 @@ impl Server {
 
     /// Starts a killed server again on the same addresses, with the same arguments and files.
     pub(crate) fn start_again(&mut self) {
+        if !self.args.iter().any(|arg| arg == "--appendonly") {
+            // Kvrocks always keeps its data, here.
+            let _ = std::fs::remove_dir_all(self.dir().join("db"));
+        }
         self.child = spawn(&self.program, self.dir.path(), self.port, &self.args);
         self.wait_until_ready();
     }
