@@ -19,6 +19,9 @@ const FLOCK: &str = "flock FILE";
 const TCP: &str = "redlock-run, TCP";
 const TLS: &str = "redlock-run, TLS";
 
+/// Stands for a key that no round has used, whose tick is not done yet.
+const NEW_KEY: &str = "NEW_KEY";
+
 /// One row of the table: a command line that runs `/bin/true`, and what each round of it cost.
 struct Contender {
     name: &'static str,
@@ -30,6 +33,13 @@ impl Contender {
     fn new<'a>(name: &'static str, words: impl IntoIterator<Item = &'a str>) -> Self {
         let words = words.into_iter().chain(["/bin/true"]).map(str::to_owned).collect();
         Self { name, words, costs: Vec::new() }
+    }
+
+    /// The command line of one round.
+    fn line(&self) -> Vec<String> {
+        let fill_in =
+            |word: &String| if word == NEW_KEY { uuid::Uuid::new_v4().to_string() } else { word.clone() };
+        self.words.iter().map(fill_in).collect()
     }
 
     /// Sorted.
@@ -66,6 +76,22 @@ pub(crate) fn compare(server: &Server, rounds: usize) {
         Contender::new(GUARDED_FLOOR, [floor.as_str(), "-g", Server::SOCKET, "guarded"]),
         Contender::new(GUARDED, [program, "--url", unix, "--key", "unix", "--"]),
         Contender::new("the same, a line that clap reads", [program, "--url", unix, "--key=clap", "--"]),
+        Contender::new(
+            "--schedule and --time-limit, a new key",
+            [
+                program,
+                "--url",
+                unix,
+                "-q",
+                "--schedule",
+                "0 3 * * *",
+                "--time-limit",
+                "6h",
+                "--key",
+                NEW_KEY,
+                "--",
+            ],
+        ),
         Contender::new(TCP, [program, "--url", &tcp, "--key", "tcp", "--"]),
         Contender::new(TLS, [program, "--url", &tls, "--cacert", Server::CERTIFICATE, "--key", "tls", "--"]),
         Contender::new(UNGUARDED, [program, "--no-guard", "--url", unix, "--key", "bare", "--"]),
@@ -93,7 +119,7 @@ pub(crate) fn compare(server: &Server, rounds: usize) {
             ratio(&contenders, contender.name, FLOCK).map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
         let (faults, switches) =
             (contender.median(|cost| cost.faults), contender.median(|cost| cost.switches));
-        let calls = system_calls(&contender.words).map_or("-".to_owned(), |calls| calls.to_string());
+        let calls = system_calls(&contender.line()).map_or("-".to_owned(), |calls| calls.to_string());
         println!(
             "{:38}{:>7.2}{:>8.2}{:>7.2}{ratio:>9}{faults:>8}{switches:>9}{calls:>7}",
             contender.name,
@@ -143,7 +169,7 @@ pub(crate) fn program() -> String {
 fn take_turns(contenders: &mut Vec<Contender>, rounds: usize) {
     // Also warms the page cache.
     contenders.retain(|contender| {
-        let works = cost::of(&contender.words).is_some();
+        let works = cost::of(&contender.line()).is_some();
         if !works {
             eprintln!("bench: left out, it does not work here: {}", contender.words.join(" "));
         }
@@ -154,7 +180,7 @@ fn take_turns(contenders: &mut Vec<Contender>, rounds: usize) {
     for _ in 0..rounds {
         shuffle(&mut order, &mut dice);
         for &turn in &order {
-            let cost = cost::of(&contenders[turn].words).expect("what worked before works again");
+            let cost = cost::of(&contenders[turn].line()).expect("what worked before works again");
             contenders[turn].costs.push(cost);
         }
     }

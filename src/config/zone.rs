@@ -28,6 +28,10 @@ pub(super) fn zone(named: Option<&str>) -> Result<TimeZone> {
 
 /// Also takes a POSIX rule, or a file's path.
 fn by_name(name: &str) -> Option<TimeZone> {
+    // An image without zone data may still name UTC.
+    if ["UTC", "Etc/UTC"].contains(&name.trim_start_matches(':')) {
+        return Some(TimeZone::UTC);
+    }
     // Try the file first: jiff's own search lists all zones, which takes longer than a whole run.
     let folder = std::env::var_os("TZDIR").map_or_else(|| "/usr/share/zoneinfo".into(), PathBuf::from);
     let file =

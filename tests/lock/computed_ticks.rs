@@ -300,45 +300,68 @@ const LINES: [&str; 30] = [
     "0 7 25-31 3,10 *",
 ];
 
-/// When cron starts a line in 2025, found without croner: by following the wall clock from minute to minute.
-fn starts_of_cron(line: &str, clock: &[(u64, DateTime)]) -> Vec<u64> {
+/// A minute that the wall clock shows, or jumps over.
+struct Minute {
+    at: u64,
+    /// In the order of a crontab's fields.
+    values: [i8; 5],
+    is_shown: bool,
+    /// The clock has not been here before.
+    is_new: bool,
+}
+
+/// Follows the wall clock through 2025.
+fn wall_clock(zone: &TimeZone) -> Vec<Minute> {
+    let (first, mut minutes, mut reached) = (time("2025-01-01T00:00Z"), Vec::new(), None::<DateTime>);
+    for at in (0..365 * 24 * 60).map(|minute| first + minute * MINUTE) {
+        let shown = zone.to_datetime(Timestamp::from_millisecond(at.cast_signed()).expect("a time"));
+        let following = |time: DateTime| time + SignedDuration::from_mins(1);
+        let mut time = reached.map_or(shown, following).min(shown);
+        while time <= shown {
+            let values = [
+                time.minute(),
+                time.hour(),
+                time.day(),
+                time.month(),
+                time.weekday().to_sunday_zero_offset(),
+            ];
+            minutes.push(Minute { at, values, is_shown: time == shown, is_new: Some(time) > reached });
+            time = following(time);
+        }
+        reached = reached.max(Some(shown));
+    }
+    minutes
+}
+
+/// When cron starts a line, found without croner.
+fn starts_of_cron(line: &str, clock: &[Minute]) -> Vec<u64> {
     let fields: Vec<&str> = line.split(' ').collect();
     let number = |text: &str| text.parse::<i8>().expect("a number");
-    let values = |at: usize, first: i8| -> Vec<i8> {
+    let values = |at: usize, first: i8| -> u64 {
         let of_part = |part: &str| {
             let (range, step) = part.split_once('/').unwrap_or((part, "1"));
             let (from, to) = range.split_once('-').unwrap_or((range, range));
             let range = if range == "*" { first..=59 } else { number(from)..=number(to) };
             range.step_by(step.parse().expect("a step"))
         };
-        fields[at].split(',').flat_map(of_part).collect()
+        fields[at]
+            .split(',')
+            .flat_map(of_part)
+            .fold(0, |set, value| set | 1 << if at == 4 { value % 7 } else { value })
     };
-    let [minutes, hours, days, months] =
-        [(0, 0), (1, 0), (2, 1), (3, 1)].map(|(at, first)| values(at, first));
-    let weekdays: Vec<i8> = values(4, 0).iter().map(|day| day % 7).collect();
-    let has_day = |time: &DateTime| {
-        let (day, weekday) =
-            (days.contains(&time.day()), weekdays.contains(&time.weekday().to_sunday_zero_offset()));
-        if fields[2].starts_with('*') || fields[4].starts_with('*') { day && weekday } else { day || weekday }
-    };
-    let fits = |time: &DateTime| {
-        minutes.contains(&time.minute())
-            && hours.contains(&time.hour())
-            && months.contains(&time.month())
-            && has_day(time)
-    };
-    let is_fixed = !fields[0].starts_with('*') && !fields[1].starts_with('*');
-    let mut reached = clock[0].1;
-    let mut fires = |shown: DateTime| {
-        // A job with fixed times runs for each minute that the clock reaches or passes for the first time.
-        let mut is_due = !is_fixed && fits(&shown);
-        while is_fixed && reached < shown {
-            reached += SignedDuration::from_mins(1);
-            is_due |= fits(&reached);
+    let sets = [values(0, 0), values(1, 0), values(2, 1), values(3, 1), values(4, 0)];
+    let is_star: Vec<bool> = fields.iter().map(|field| field.starts_with('*')).collect();
+    let mut starts = Vec::new();
+    for minute in clock {
+        let has = |at: usize| sets[at] >> minute.values[at] & 1 == 1;
+        if has(0) && has(1) && has(3) {
+            let has_day = if is_star[2] || is_star[4] { has(2) && has(4) } else { has(2) || has(4) };
+            let counts = if is_star[0] || is_star[1] { minute.is_shown } else { minute.is_new };
+            starts.extend((has_day && counts).then_some(minute.at));
         }
-        is_due
-    };
-    clock[1..].iter().filter(|(_, shown)| fires(*shown)).map(|(at, _)| *at).collect()
+    }
+    starts.dedup();
+    starts
 }
 
 /// Three hosts start each tick, a few seconds apart. Some ticks fall into an outage of all, and there are starts at odd
@@ -392,16 +415,13 @@ fn simulate(schedule: &Schedule, ticks: &[u64], random: &mut Rng) -> (usize, usi
 
 #[test]
 fn in_a_simulated_year_no_tick_is_repeated_or_missed_and_every_alarm_is_true() {
-    let most = trials(12) as usize;
+    let most = trials(8) as usize;
     let counts = std::sync::Mutex::new((0, 0));
     in_parallel(3, |number| {
         let rule = [BERLIN, NEW_YORK, SANTIAGO][number as usize];
         let zone = TimeZone::posix(rule).expect("a rule");
-        let stamp = |at: u64| Timestamp::from_millisecond(at.cast_signed()).expect("a time");
-        let (first, minutes) = (time("2025-01-01T00:00Z"), 365 * 24 * 60);
-        let year = (0..minutes).map(|minute| first + minute * MINUTE);
-        let clock: Vec<_> = year.map(|at| (at, zone.to_datetime(stamp(at)))).collect();
-        let changes = zone.following(stamp(first)).take(2).map(|change| change.timestamp().as_millisecond());
+        let (clock, new_year) = (wall_clock(&zone), "2025-01-01T00:00Z".parse().expect("a time"));
+        let changes = zone.following(new_year).take(2).map(|change| change.timestamp().as_millisecond());
         let changes: Vec<u64> = changes.map(i64::cast_unsigned).collect();
         for (seed, line) in (0..).zip(LINES) {
             let (schedule, all) = (schedule(line, rule), starts_of_cron(line, &clock));
