@@ -41,7 +41,7 @@ pub struct StatusArgs {
     #[arg(long)]
     pub json: bool,
 
-    /// Refresh every second, until interrupted
+    /// Refresh every second, until q or ^C
     #[arg(long)]
     pub watch: bool,
 
@@ -49,16 +49,16 @@ pub struct StatusArgs {
     #[arg(long, conflicts_with_all = ["watch", "metrics"])]
     pub history: bool,
 
-    /// For monitoring: list the locks whose last run failed
-    #[arg(long, conflicts_with_all = ["json", "watch", "history", "metrics"])]
+    /// For monitoring: list the locks whose last run failed or has no end; with --history, only such runs
+    #[arg(long, conflicts_with_all = ["watch", "metrics"])]
     pub failed: bool,
 
     /// For monitoring: list the --once-per locks whose run is overdue
-    #[arg(long, conflicts_with_all = ["json", "watch", "history", "metrics"])]
+    #[arg(long, conflicts_with_all = ["watch", "history", "metrics"])]
     pub overdue: bool,
 
     /// For monitoring: list the locks without a success within this time
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["json", "watch", "history", "metrics"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["watch", "history", "metrics"])]
     pub max_age: Option<OsString>,
 
     /// For monitoring: print metrics in the Prometheus text format

@@ -40,6 +40,9 @@ pub struct Holder {
     /// For a lock that `redlock-run acquire` has taken together with others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<Batch>,
+    /// The lock is a pause, which `redlock-run resume` lifts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pause: bool,
     /// The TTL of a lock that is not renewed (`redlock-run acquire`). Stored only as the expiry time in the token.
     #[serde(skip)]
     pub lasts: Option<Duration>,

@@ -156,7 +156,7 @@ impl LearnedSchedule {
 
     /// When the next tick is due after the one requested at `requested_at`, in milliseconds since 1970. `began` is the
     /// start of the lock's latest run, which may be a manual run that wrote no tick record.
-    pub fn due(&self, period: Period, requested_at: u64, began: u64) -> u64 {
+    fn due(&self, period: Period, requested_at: u64, began: u64) -> u64 {
         let [length, apart] = [period.length(), period.apart()].map(millis);
         let pause = |days: u64| {
             let before = |from: u64| from.saturating_add(days * DAY).saturating_mul(1000);

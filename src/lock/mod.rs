@@ -42,6 +42,7 @@
 //!   overtake that request.
 
 mod acquire;
+mod begin;
 mod inspect;
 mod intervene;
 mod listing;
@@ -55,7 +56,7 @@ mod several;
 mod three_answers;
 
 pub use acquire::Acquisition;
-pub use inspect::inspect;
+pub use inspect::{inspect, read};
 pub use intervene::{Asked, Forced, ask_to_stop, force};
 pub use listing::list;
 pub use options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};

@@ -1,5 +1,6 @@
 //! The thread that extends the lease.
 
+use super::begin::Beginning;
 use super::inspect::inspect;
 use super::options::{Held, LockOptions};
 use super::round::{is_decided, too_few_answers, vote, votes, votes_with};
@@ -56,14 +57,15 @@ pub type OnExtended = Box<dyn Fn(Lease) + Send>;
 
 /// Renews a lock while its job runs.
 ///
-/// The thread starts only when the first renewal is near, so short jobs need none. It locks `nodes` only during a
-/// renewal, so [`Self::stop`] can normally take them without waiting for the thread.
+/// The thread starts only when it has work, so short jobs need none. It locks `nodes` only during a
+/// request, so [`Self::stop`] can normally take them without waiting for the thread.
 pub struct Renewer {
     nodes: Arc<Mutex<Option<Nodes>>>,
     options: LockOptions,
     held: Held,
     /// Whether the job goes on when its lease runs out.
     goes_on: bool,
+    beginning: Beginning,
     /// When to start the thread; `None` once it has started.
     start_by: Option<BootTime>,
     stop: Arc<EventFd>,
@@ -101,7 +103,8 @@ impl Renewer {
         }
         Self {
             nodes: Arc::new(Mutex::new(Some(nodes))),
-            start_by: Some(held.lease.since + options.timing.renewal() / 2),
+            start_by: Some(first_renewal(&options, &held)),
+            beginning: Beginning::never(),
             options,
             held,
             goes_on,
@@ -112,7 +115,13 @@ impl Renewer {
         }
     }
 
-    /// When [`Self::start`] has to be called: half-way to the first renewal.
+    /// Makes the thread record the start of the run, if that lasts.
+    pub fn record_start(&mut self) {
+        self.beginning = Beginning::soon();
+        self.start_by = self.start_by.min(Some(self.beginning.due));
+    }
+
+    /// When [`Self::start`] has to be called.
     pub fn start_by(&self) -> BootTime {
         self.start_by.unwrap_or(BootTime::NEVER)
     }
@@ -124,6 +133,7 @@ impl Renewer {
             options: self.options.clone(),
             held: self.held.clone(),
             goes_on: self.goes_on,
+            beginning: self.beginning.clone(),
             publish,
             forgotten: Vec::new(),
             stop: Arc::clone(&self.stop),
@@ -148,6 +158,11 @@ impl Renewer {
         let _ = self.stop.write(1);
         self.nodes.lock().ok()?.take()
     }
+}
+
+/// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
+fn first_renewal(options: &LockOptions, held: &Held) -> BootTime {
+    held.lease.since + options.timing.renewal() / 2
 }
 
 struct EventSender {
@@ -176,6 +191,7 @@ struct RenewerThread {
     /// `held.lease` is updated with each renewal.
     held: Held,
     goes_on: bool,
+    beginning: Beginning,
     publish: OnExtended,
     /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
     forgotten: Vec<usize>,
@@ -198,15 +214,16 @@ impl RenewerThread {
         let mut retry = self.options.timing.retries();
         let mut failed = 0;
         let mut lapsed = false;
-        // Renew now, although no renewal is due yet, because renewing also subscribes to change notifications.
-        let mut next = BootTime::now();
+        let mut next = first_renewal(&self.options, &self.held);
         let (mut notified, mut listeners) = (false, Vec::new());
         // Rate-limits needless checks, caused by a proxy that disconnects after each reply or by a run that shares the
         // lock.
         let mut after_false_alarm = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
         let mut rest = BootTime::now();
         loop {
-            let until = if notified { BootTime::now() } else { next };
+            // While renewals fail, all tries are theirs.
+            let begins = if failed == 0 { self.beginning.due } else { BootTime::NEVER };
+            let until = if notified { BootTime::now() } else { next.min(begins) };
             let Ok(woken) = pause_for(&listeners, until, &mut self.stop) else { return };
             let may_be_lost = notified || woken;
             if may_be_lost && pause(rest.min(next), &mut self.stop).is_err() {
@@ -223,6 +240,12 @@ impl RenewerThread {
             // Exit if the mutex is poisoned or `stop` has taken the nodes.
             let Ok(mut nodes) = nodes.lock() else { return };
             let Some(nodes) = nodes.as_mut() else { return };
+            if !may_be_lost && now >= begins {
+                let run = (&self.options, &self.held);
+                let Ok(()) = self.beginning.record(nodes, run, next, &mut self.stop) else { return };
+                (notified, listeners) = nodes.listeners();
+                continue;
+            }
             // Do not subscribe on a retry: subscribing may have caused the failure.
             if failed == 0 {
                 nodes.listen();

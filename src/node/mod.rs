@@ -44,10 +44,10 @@ pub use hash_slot::side_key_in_cluster;
 pub use interrupt::{Interrupt, Interrupted, Never, pause, pause_for};
 pub use nodes::{Answers, Nodes, Round};
 pub use requests::{
-    Acquire, AwaitRelease, Beginning, Busy, Expires, Extend, Facts, FinishedTick, Found, Grant, HandOver,
-    INFO, Inspect, KeyNames, KeyState, MEMBERS, NEEDED, Ownership, Question, Release, Repair, Repaired,
-    Request, RunRecords, Scan, Woken, YesNoRequest, delete_lock, erase, pass_on, put_back, request_stop,
-    run_alone,
+    Acquire, AwaitRelease, Begin, Beginning, Busy, Expires, Extend, Facts, FinishedTick, Found, Grant,
+    HandOver, INFO, Inspect, KeyNames, KeyState, MEMBERS, NEEDED, Ownership, Question, Reading, Release,
+    Repair, Repaired, Request, RunRecords, Scan, Woken, YesNoRequest, delete_lock, erase, pass_on, put_back,
+    request_stop, run_alone,
 };
 pub use sentinel::Sentinels;
 pub use topology::{TRY_WAIT, cluster_of};

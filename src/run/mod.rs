@@ -122,6 +122,9 @@ fn under_lock(
             return Err(error);
         }
     };
+    if config.keeps_records && !held.joined {
+        renewer.record_start();
+    }
     let end = loop {
         let event = job.next(signals, renewer.event_fd(), renewer.start_by());
         report.job = job.pid();

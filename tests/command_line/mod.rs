@@ -36,6 +36,8 @@ mod settings;
 mod slips;
 /// `status`: holders and past runs.
 mod status;
+/// `status` on a terminal.
+mod status_for_people;
 /// A stderr that is closed or full.
 mod stderr_trouble;
 /// The forms and precedence of Redis addresses.

@@ -23,7 +23,7 @@ use redlock_run::clock::BootTime;
 use redlock_run::config::Settings;
 use redlock_run::lease::{Condition, Holder, Key, OuterRuns, Pattern, Period, SideKey, Token};
 use redlock_run::node::{
-    Acquire, Address, AwaitRelease, Extend, INFO, Inspect, MEMBERS, Release, Request, Scan,
+    Acquire, Address, AwaitRelease, Extend, INFO, Inspect, MEMBERS, Reading, Release, Request, Scan,
     side_key_in_cluster,
 };
 use redlock_run::{duration, escape};
@@ -105,7 +105,7 @@ fn reply(bytes: &[u8]) {
     );
     read(&Extend { key: &key, token, ttl, outer_runs: &outer_runs }, &reply);
     read(&Release { key: &key, token, undoes: false, records: None }, &reply);
-    read(&Inspect { key: &key, side_keys: &[] }, &reply);
+    read(&Inspect { key: &key, reading: Reading { side_keys: &[], all_runs: true } }, &reply);
     read(&Scan { cursor: 0, pattern: &Pattern::new(b"*") }, &reply);
     read(&AwaitRelease { slots: &slots, longest: ttl }, &reply);
     read(&MEMBERS, &reply);

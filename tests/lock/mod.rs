@@ -54,5 +54,7 @@ mod stop;
 mod stored;
 /// One run per tick of a crontab over many hosts.
 mod ticks;
+/// Runs that did not finish, and why.
+mod unfinished;
 /// Waiting for a held lock.
 mod wait;

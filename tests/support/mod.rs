@@ -23,6 +23,8 @@ pub(crate) mod moment;
 pub(crate) mod network;
 mod old_docker;
 pub(crate) mod outcome;
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) mod past;
 pub(crate) mod proc;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod program;

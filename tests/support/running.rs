@@ -47,6 +47,15 @@ impl Running {
         self.wrapper().signal(signal);
     }
 
+    /// Ends the run as a loss of power does: none of its processes can tell Redis, or sees another one die.
+    pub(crate) fn lose_host(&self) {
+        let processes: Vec<_> = [self.wrapper()].into_iter().chain(proc::descendants(self.pid())).collect();
+        processes.iter().for_each(|process| process.signal(Signal::SIGSTOP));
+        // The guard is first: it is continued when the wrapper dies.
+        processes[1..].iter().chain(&processes[..1]).for_each(|process| process.signal(Signal::SIGKILL));
+        wait_until("the run is dead", SOON, || processes.iter().all(Process::is_dead));
+    }
+
     /// Every living process of this run, the wrapper included.
     pub(crate) fn processes(&self) -> Vec<Process> {
         proc::with_environment(&self.marker)

@@ -8,5 +8,9 @@ mod copied;
 mod cron;
 /// The smaller examples.
 mod examples;
+/// The alert rules.
+mod prometheus;
 /// The queue example.
 mod queue;
+/// Random histories, and what monitoring says of them.
+mod truth;

@@ -2,7 +2,7 @@
 
 use super::script::{INSPECT, KeyNames, call};
 use super::{Question, Request, TO_INSPECT, YesNoRequest, left, text};
-use crate::lease::{Key, Occupant, Record, SideKey, TickRecord};
+use crate::lease::{History, Key, Newest, Occupant, Record, SideKey, TickRecord};
 use crate::node::cluster::Cluster;
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
@@ -31,6 +31,11 @@ impl Busy {
         self.occupant == other.occupant && (self.occupant.holder().is_some() || self.value == other.value)
     }
 
+    /// Whether `redlock-run stop` has asked the holder to end. A note cannot match, because JSON escapes its quotes.
+    pub fn is_to_stop(&self) -> bool {
+        self.occupant.holder().is_some() && String::from_utf8_lossy(&self.value).contains(r#","stop":true"#)
+    }
+
     /// Reads the three parts in which scripts describe the key.
     pub(super) fn read(kind: &Value, pttl: i64, value: &[u8]) -> Result<Self, Fault> {
         let expires_in = left(pttl);
@@ -42,28 +47,43 @@ impl Busy {
 /// Reads the lock's type, value and TTL.
 pub struct Inspect<'a> {
     pub key: &'a Key,
-    /// Which of `K:last`, `K:runs` and `K:tick` to read as well.
+    pub reading: Reading<'a>,
+}
+
+/// What to read besides the lock.
+#[derive(Clone, Copy)]
+pub struct Reading<'a> {
+    /// Any of `K:last`, `K:runs`, `K:tick`, `K:newest` and `K:fence`.
     pub side_keys: &'a [SideKey],
+    /// Whether to read all of `K:runs`, or only as far as its newest success.
+    pub all_runs: bool,
 }
 
 impl Request for Inspect<'_> {
     type Reply = KeyState;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        call(&[INSPECT], self.key, "", self.side_keys, names)
+        let runs = if self.reading.all_runs { "all runs" } else { "newest runs" };
+        call(&[INSPECT], self.key, "", self.reading.side_keys, names).arg(runs).take()
     }
 
     fn read(&self, reply: Value) -> Result<KeyState, Fault> {
         let Value::Array(parts) = reply else { return Err(Fault::unexpected()) };
-        let [kind, Value::Int(pttl), Value::BulkString(value), last, runs, tick] = parts.as_slice() else {
+        let [kind, Value::Int(pttl), Value::BulkString(value), last, runs, tick, newest, fence] =
+            parts.as_slice()
+        else {
             return Err(Fault::unexpected());
         };
+        let busy = Busy::read(kind, *pttl, value)?;
+        let last = serde_json::from_str(&text(last)?).ok();
         Ok(KeyState {
-            busy: Busy::read(kind, *pttl, value)?,
-            last: serde_json::from_str(&text(last)?).ok(),
-            // The last line may have been cut off.
-            runs: text(runs)?.lines().filter_map(|line| serde_json::from_str(line).ok()).collect(),
+            history: History::read(&text(runs)?, busy.occupant.holder(), last.as_ref()),
+            busy,
+            last,
             tick: serde_json::from_str(&text(tick)?).ok(),
+            newest: serde_json::from_str(&text(newest)?).ok(),
+            was_taken: text(fence)?.parse::<u64>().is_ok(),
+            refused: Vec::new(),
         })
     }
 
@@ -78,17 +98,16 @@ pub struct KeyState {
     pub busy: Busy,
     /// The lock's last completed run.
     pub last: Option<Record>,
-    /// Its last completed runs.
-    pub runs: Vec<Record>,
+    /// Its last runs, with and without an end.
+    pub history: History,
     /// With `--once-per`: its last completed tick.
     pub tick: Option<TickRecord>,
-}
-
-impl KeyState {
-    /// An absent key without records.
-    pub const fn nothing() -> Self {
-        Self { busy: Busy::NOBODY, last: None, runs: Vec::new(), tick: None }
-    }
+    /// With `--newest`: its newest run.
+    pub newest: Option<Box<Newest>>,
+    /// Whether it has a fencing token, which `acquire` leaves too.
+    pub was_taken: bool,
+    /// The side keys that this user may not read, and why.
+    pub refused: Vec<(SideKey, Fault)>,
 }
 
 /// Tests access to a side key, or with `None` to the lock's key. The request fails if access is denied.

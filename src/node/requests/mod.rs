@@ -3,6 +3,7 @@
 //! | file | |
 //! |---|---|
 //! | `acquire`, `hold`, `release` | taking a lock, keeping it, giving it back |
+//! | `begin` | recording the start of a run |
 //! | `intervene` | ending another's run, or taking its lock |
 //! | `wait` | waiting for a release |
 //! | `inspect`, `listing` | who has a lock; which locks there are |
@@ -10,6 +11,7 @@
 //! | `script` | how the Lua scripts are put together and sent |
 
 mod acquire;
+mod begin;
 mod check;
 mod hold;
 mod inspect;
@@ -20,11 +22,12 @@ mod script;
 mod wait;
 
 pub use acquire::{Acquire, Grant};
+pub use begin::Begin;
 pub(in crate::node) use check::facts;
 pub use check::{Facts, INFO, NEEDED, erase, run_alone};
 pub use hold::{Extend, HandOver, Ownership, Repair, Repaired};
 pub(in crate::node) use inspect::may_use;
-pub use inspect::{Busy, Inspect, KeyState, MEMBERS};
+pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Reading};
 pub use intervene::{delete_lock, request_stop};
 pub use listing::{Beginning, Expires, Found, Scan};
 pub use release::{FinishedTick, Release, RunRecords};

@@ -69,6 +69,7 @@ macro_rules! parts {
 
 parts! {
     ACQUIRE = "acquire",
+    BEGIN = "begin",
     COMMON = "common",
     CONDITIONS = "conditions",
     EXTEND = "extend",

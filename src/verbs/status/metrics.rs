@@ -1,54 +1,86 @@
 //! `status --metrics`: the locks in the Prometheus text format.
 
-use super::state::{Standing, State};
+use super::state::{Lock, State};
 use crate::child::signal_number;
 use crate::escape::reorders;
 use crate::exit_status::ExitStatus;
 use crate::lease::RunEnd;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-/// Name, help text, and a function that returns the value if it is known.
-type Gauge = (&'static str, &'static str, fn(&State) -> Option<f64>);
+/// What a gauge describes, and the function that returns its value if that is known.
+enum Of {
+    Slot(fn(&State) -> Option<f64>),
+    /// All slots together, as the checks judge them.
+    Lock(fn(&Lock) -> Option<f64>),
+}
 
-const GAUGES: [Gauge; 6] = [
-    ("held", "Whether somebody has the lock.", |lock| match lock.state {
-        Standing::Held => Some(1.0),
-        Standing::Free => Some(0.0),
-        Standing::NotALock => None,
-    }),
-    ("held_since_timestamp_seconds", "When its holder got it.", |lock| {
-        seconds(lock.holder.as_ref()?.since()?)
-    }),
-    ("last_run_timestamp_seconds", "When its last run ended.", |lock| {
-        seconds(lock.last_run.as_ref()?.record.ended_at())
-    }),
-    ("last_run_duration_seconds", "How long its last run took.", |lock| {
-        Some(Duration::from_millis(lock.last_run.as_ref()?.took_ms?).as_secs_f64())
-    }),
+/// Name and help text of each gauge.
+const GAUGES: &[(&str, &str, Of)] = &[
+    (
+        "held",
+        "Whether somebody has the lock.",
+        Of::Slot(|slot| (!slot.is_no_lock()).then(|| (!slot.is_free()).into())),
+    ),
+    (
+        "held_since_timestamp_seconds",
+        "When its holder got it.",
+        Of::Slot(|slot| seconds(slot.holder()?.since()?)),
+    ),
+    ("paused", "Whether it is paused.", Of::Slot(|slot| Some(slot.is_paused().into()))),
+    (
+        "failed",
+        "Whether its last run failed or has no end.",
+        Of::Lock(|lock| Some(lock.last_run()?.is_failure().into())),
+    ),
+    ("overdue", "Whether the run of a tick is overdue.", Of::Slot(|slot| Some(slot.due()?.is_missed.into()))),
+    (
+        "next_run_timestamp_seconds",
+        "Its next tick, or the one that is overdue.",
+        Of::Slot(|slot| seconds(slot.next()?)),
+    ),
+    (
+        "last_run_timestamp_seconds",
+        "When its last run ended.",
+        Of::Slot(|slot| seconds(slot.last_ended()?.ended_at())),
+    ),
+    (
+        "last_run_duration_seconds",
+        "How long its last run took.",
+        Of::Slot(|slot| Some(slot.last_ended()?.took()?.as_secs_f64())),
+    ),
     (
         "last_run_exit_status",
         "How its last run ended: 0 success, 128+N signal N, 79 the lock was lost, 137 redlock-run was killed.",
-        |lock| exit_status(&lock.last_run.as_ref()?.record.end).map(f64::from),
+        Of::Slot(|slot| exit_status(&slot.last_ended()?.end).map(f64::from)),
     ),
-    ("last_success_timestamp_seconds", "When its last successful run ended.", |lock| {
-        seconds(lock.last_success?)
-    }),
+    (
+        "last_success_timestamp_seconds",
+        "When its last successful run ended.",
+        Of::Slot(|slot| seconds(slot.last_success()?)),
+    ),
 ];
 
 /// Unknown values are omitted.
-pub(super) fn text<'a>(locks: impl Iterator<Item = &'a State>) -> String {
-    let mut known = BTreeSet::new();
-    let locks: Vec<_> = locks.filter(|lock| known.insert(&lock.key)).collect();
+pub(super) fn text(locks: &[Lock]) -> String {
     let mut text = String::new();
-    for (name, help, value) in GAUGES {
-        let samples: Vec<_> = locks.iter().filter_map(|lock| Some((lock, value(lock)?))).collect();
+    for (name, help, of) in GAUGES {
+        let mut samples: Vec<_> = match of {
+            Of::Slot(value) => {
+                let slots = locks.iter().flat_map(|lock| &lock.slots);
+                slots.filter_map(|slot| Some((&slot.key, value(slot)?))).collect()
+            }
+            Of::Lock(value) => locks.iter().filter_map(|lock| Some((&lock.key, value(lock)?))).collect(),
+        };
+        // A lock may have been named twice.
+        let mut known = BTreeSet::new();
+        samples.retain(|(key, _)| known.insert(*key));
         if !samples.is_empty() {
             let _ = writeln!(text, "# HELP redlock_run_{name} {help}\n# TYPE redlock_run_{name} gauge");
         }
-        for (lock, value) in samples {
-            let _ = writeln!(text, "redlock_run_{name}{{lock=\"{}\"}} {value}", label(lock.key.as_bytes()));
+        for (key, value) in samples {
+            let _ = writeln!(text, "redlock_run_{name}{{lock=\"{}\"}} {value}", label(key.as_bytes()));
         }
     }
     text

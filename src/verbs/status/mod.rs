@@ -3,121 +3,101 @@
 //! | file | |
 //! |---|---|
 //! | `wanted` | selects the locks and reads them |
-//! | `state` | a lock's state, and its JSON form |
+//! | `state`, `run`, `overdue` | what is known of a lock, of a run, and of the next tick |
+//! | `view` | chooses among the following |
 //! | `checks`, `metrics` | for monitoring |
-//! | `table`, `words` | human-readable output |
+//! | `lines`, `json` | for scripts |
+//! | `table`, `detail`, `watch` | for people, on a terminal |
+//! | `grid`, `screen`, `words` | columns, colour and width, wording |
 
 mod checks;
+mod detail;
+mod grid;
+mod json;
+mod lines;
 mod metrics;
+mod overdue;
+mod run;
+mod screen;
 mod state;
 mod table;
+mod view;
 mod wanted;
+mod watch;
 mod words;
 
 use super::stdout::write;
 use crate::cli::StatusArgs;
 use crate::config;
-use crate::exit_status::{Ending, ExitStatus, UserError};
+use crate::exit_status::Ending;
 use crate::lease::SideKey;
 use crate::messages;
+use crate::node::Fault;
+use crate::stderr::say;
 use anyhow::{Context, Result};
-use checks::Checks;
-use state::{Lock, Standing, json};
-use std::io::{ErrorKind, IsTerminal};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
-use std::time::Duration;
+use grid::Grid;
+use state::Lock;
+use std::io::ErrorKind;
+use view::{Form, View};
 use wanted::Wanted;
-
-/// The refresh interval of `--watch`.
-const EVERY: Duration = Duration::from_secs(1);
-
-enum View {
-    /// The holder and the last run of each lock.
-    Locks,
-    History,
-    Metrics,
-    /// Only the locks that fail a check.
-    Checks(Checks),
-}
-
-impl View {
-    fn new(args: &StatusArgs) -> Result<Self, UserError> {
-        let max_age = config::optional_duration("--max-age", args.max_age.as_deref())?;
-        Ok(match args {
-            _ if max_age.is_some() || args.failed || args.overdue => {
-                Self::Checks(Checks { max_age, failed: args.failed, overdue: args.overdue })
-            }
-            _ if args.history => Self::History,
-            _ if args.metrics => Self::Metrics,
-            _ => Self::Locks,
-        })
-    }
-
-    /// The side keys that this view needs. No others are read, since the Redis user may lack access to them.
-    const fn side_keys(&self) -> &'static [SideKey] {
-        match self {
-            Self::History => &[SideKey::Last, SideKey::Runs],
-            Self::Checks(Checks { overdue: true, .. }) => &[SideKey::Last, SideKey::Tick],
-            _ => &[SideKey::Last],
-        }
-    }
-
-    fn show(&self, locks: &[Lock], is_named: bool, as_json: bool) -> Result<(String, ExitStatus)> {
-        let states = || locks.iter().flat_map(|lock| &lock.slots);
-        let is_any = |standing: Standing| is_named && states().any(|state| state.state == standing);
-        let text = match self {
-            Self::Locks if as_json => states().map(json).collect::<serde_json::Result<_>>()?,
-            Self::Locks => table::locks(states()),
-            Self::History if as_json => locks.iter().map(Lock::history).collect::<serde_json::Result<_>>()?,
-            Self::History => table::history(locks),
-            Self::Metrics => metrics::text(states()),
-            Self::Checks(checks) => checks.report(locks),
-        };
-        let status = match self {
-            Self::Locks if is_any(Standing::NotALock) => ExitStatus::NotALock,
-            Self::Locks if is_any(Standing::Free) => ExitStatus::Negative,
-            Self::History if states().all(|state| state.runs.is_empty()) => ExitStatus::Negative,
-            Self::Checks(_) if !text.is_empty() => ExitStatus::Negative,
-            _ => ExitStatus::Success,
-        };
-        Ok((text, status))
-    }
-}
+use watch::Watch;
 
 pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     let (wanted, view) = (Wanted::new(args)?, View::new(args)?);
     let (mut nodes, default_url) = config::nodes(&args.server)?;
     let wanted = wanted.resolve(&mut nodes);
-    let stop = if args.watch { Some(until_interrupted()?) } else { None };
-    let clears = args.watch && !args.json && std::io::stdout().is_terminal();
-    let mut is_first = true;
+    let is_for_a_person = matches!(Form::new(args), Form::Terminal(_));
+    let mut watch = args.watch.then(|| Watch::new(is_for_a_person)).transpose()?;
+    let (mut grid, mut is_first) = (Grid::default(), true);
     loop {
-        let locks = match wanted.find(&mut nodes, view.side_keys()) {
+        // The window may have a new size.
+        let form = Form::new(args);
+        let reading = view.reading(form, wanted.is_named() && args.keys.len() == 1);
+        let locks = match wanted.find(&mut nodes, reading) {
             Ok(locks) => locks,
             Err(fault) => return Ok(messages::gave_up(&fault, default_url)),
         };
-        if std::mem::take(&mut is_first) && default_url {
-            messages::no_redis_named();
+        if let Some(fault) = view.needs().and_then(|side_key| refusal(&locks, side_key)) {
+            return Ok(messages::gave_up(fault, default_url));
         }
-        let (text, status) = view.show(&locks, wanted.is_named(), args.json)?;
-        let clear = if clears { "\x1b[H\x1b[J" } else { "" };
-        match write(format!("{clear}{text}").as_bytes()) {
+        if std::mem::take(&mut is_first) {
+            warn(&locks, default_url);
+        }
+        let (mut text, status) = view.show(&locks, wanted.is_named(), form, &mut grid)?;
+        if let (Some(_), Form::Terminal(screen)) = (&watch, form) {
+            text = watch::frame(screen, &text);
+        }
+        match write(text.as_bytes()) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(status.into()),
             written => written.context("cannot write to standard output")?,
         }
-        match stop.as_ref().map(|stop| stop.recv_timeout(EVERY)) {
-            Some(Err(RecvTimeoutError::Timeout)) => {}
-            _ => return Ok(status.into()),
+        if args.history {
+            view::tell_of_dropped_runs(&locks);
+        }
+        if !watch.as_mut().is_some_and(Watch::goes_on) {
+            return Ok(status.into());
         }
     }
 }
 
-/// Catches ^C, so that `--watch` finishes its current refresh and exits with the status of that refresh.
-fn until_interrupted() -> Result<Receiver<()>> {
-    let (sender, receiver) = sync_channel(1);
-    ctrlc::set_handler(move || {
-        let _ = sender.try_send(());
-    })
-    .context("cannot receive signals")?;
-    Ok(receiver)
+/// The fault, if the user may not read this side key of one of the locks.
+fn refusal(locks: &[Lock], side_key: SideKey) -> Option<&Fault> {
+    let mut refused = locks.iter().flat_map(|lock| &lock.slots).flat_map(|slot| &slot.found.refused);
+    refused.find(|(refused, _)| *refused == side_key).map(|(_, fault)| fault)
+}
+
+/// Says why the answer may be too good.
+fn warn(locks: &[Lock], default_url: bool) {
+    if default_url {
+        messages::no_redis_named();
+    }
+    let unseen = [
+        (SideKey::Last, "KEY:last, so failed runs"),
+        (SideKey::Runs, "KEY:runs, so runs whose host has died"),
+        (SideKey::Tick, "KEY:tick, so overdue runs"),
+    ];
+    if let Some((fault, what)) = unseen.iter().find_map(|(key, what)| Some((refusal(locks, *key)?, what))) {
+        let hint = fault.hint.as_ref().map(|hint| format!("\n{}", messages::hint(hint)));
+        say(&format!("this user may not read {what} go unnoticed{}", hint.unwrap_or_default()));
+    }
 }

@@ -1,13 +1,10 @@
-//! The state of a lock. `--json` prints these types, so members may be added but never changed or removed.
+//! What is known of a lock and of each of its slots.
 
-use crate::calendar::in_utc;
-use crate::duration::millis;
-use crate::escape::reorders;
-use crate::lease::{Holder, Key, Occupant, Record, RunEnd, TickRecord, moment};
+use super::overdue::{Due, Step, due};
+use super::run::Run;
+use crate::lease::{Holder, Key, Occupant, Record, moment};
 use crate::node::KeyState;
-use serde::Serialize;
-use std::fmt::Write as _;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// A lock and its slots (at least one).
 pub(super) struct Lock {
@@ -18,149 +15,120 @@ pub(super) struct Lock {
 }
 
 /// The state of one slot. A lock without `--slots` has exactly one.
-#[derive(Serialize)]
 pub(super) struct State {
-    #[serde(rename = "key")]
-    shown_key: String,
-    pub(super) state: Standing,
-    /// Absent for a lock of another tool.
-    #[serde(flatten)]
-    pub(super) holder: Option<Holder>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) held_for_ms: Option<u64>,
-    /// Absent if the key does not exist; null if it has no expiry.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) expires_in_ms: Option<serde_json::Value>,
-    /// The Redis type of a key that is not a lock.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) r#type: Option<String>,
-    /// Null if no run is recorded.
-    pub(super) last_run: Option<Run>,
-    /// Null if no success is recorded.
-    last_success_at: Option<String>,
-    #[serde(skip)]
     pub(super) key: Key,
-    #[serde(skip)]
-    pub(super) last_success: Option<SystemTime>,
-    /// The newest first.
-    #[serde(skip)]
-    pub(super) runs: Vec<Record>,
-    #[serde(skip)]
-    pub(super) tick: Option<TickRecord>,
-}
-
-/// A finished run: its record from Redis, plus derived members that have the same form however the run ended.
-#[derive(Serialize)]
-pub(super) struct Run {
-    result: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    code: Option<u8>,
-    started_at: String,
-    ended_at: String,
-    #[serde(flatten)]
-    pub(super) record: Record,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) took_ms: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Standing {
-    Held,
-    Free,
-    NotALock,
+    pub(super) found: KeyState,
+    /// When it was read.
+    pub(super) now: SystemTime,
 }
 
 impl Lock {
-    /// The recorded runs of all slots, newest first.
-    pub(super) fn runs(&self) -> impl Iterator<Item = Run> {
-        let records = self.slots.iter().flat_map(|slot| slot.runs.iter().cloned());
-        Record::merged(records.collect()).into_iter().map(Run::new)
+    /// The runs of all slots, newest first.
+    pub(super) fn runs(&self) -> Vec<Run<'_>> {
+        let histories = || self.slots.iter().map(|slot| &slot.found.history);
+        let mut ended: Vec<_> = histories().flat_map(|history| &history.ended).collect();
+        ended.sort_by_key(|record| std::cmp::Reverse(record.ended));
+        let mut runs: Vec<_> = histories().flat_map(|history| &history.running).map(Run::Running).collect();
+        let running = runs.len();
+        runs.extend(ended.into_iter().map(Run::Ended));
+        for start in histories().flat_map(|history| &history.unfinished) {
+            let later = runs[running..].iter().take_while(|run| run.fencing() > start.fencing).count();
+            runs.insert(running + later, Run::Unfinished(start));
+        }
+        runs
     }
 
-    /// One line of JSON per recorded run.
-    pub(super) fn history(&self) -> serde_json::Result<String> {
-        #[derive(Serialize)]
-        struct Line<'a> {
-            key: &'a str,
-            #[serde(flatten)]
-            run: Run,
-        }
-        let key = &*String::from_utf8_lossy(self.key.as_bytes());
-        self.runs().map(|run| json(&Line { key, run })).collect()
+    /// The run by which monitoring judges the lock: a later one in any slot makes up for a failure.
+    pub(super) fn last_run(&self) -> Option<Run<'_>> {
+        let ended = || self.slots.iter().filter_map(|slot| slot.found.last.as_ref());
+        let unfinished = self.slots.iter().filter_map(State::unfinished).max_by_key(|run| run.fencing());
+        let unfinished = unfinished.filter(|run| ended().all(|record| record.fencing <= run.fencing()));
+        unfinished.or_else(|| ended().max_by_key(|record| record.ended).map(Run::Ended))
+    }
+
+    pub(super) fn last_success(&self) -> Option<SystemTime> {
+        self.slots.iter().filter_map(State::last_success).max()
+    }
+
+    /// Whether the user has named a lock of which Redis knows nothing.
+    pub(super) fn is_unknown(&self) -> bool {
+        let is_blank = |slot: &State| slot.is_free() && !slot.is_known() && !slot.found.was_taken;
+        self.is_named && self.slots.iter().all(is_blank)
     }
 }
 
 impl State {
     pub(super) fn new(key: Key, found: KeyState) -> Self {
-        let last_success = found.last.as_ref().and_then(Record::last_success).map(moment);
-        let free = Self {
-            shown_key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
-            state: Standing::Free,
-            holder: None,
-            held_for_ms: None,
-            expires_in_ms: None,
-            r#type: None,
-            last_run: found.last.map(Run::new),
-            last_success_at: last_success.map(in_utc),
-            key,
-            last_success,
-            runs: found.runs,
-            tick: found.tick,
-        };
-        if found.busy.occupant == Occupant::Nobody {
-            return free;
-        }
-        let expires_in = found.busy.expires_in.map(millis);
-        let there =
-            Self { state: Standing::Held, expires_in_ms: Some(serde_json::json!(expires_in)), ..free };
-        match found.busy.occupant {
-            Occupant::Data(kind) => Self { state: Standing::NotALock, r#type: Some(kind), ..there },
-            Occupant::Nobody | Occupant::OtherTool | Occupant::Redisson => there,
-            Occupant::Run(holder) | Occupant::Acquire(holder) => {
-                let held_for_ms = holder.held_for(SystemTime::now()).map(millis);
-                Self { holder: Some(holder.in_whole_seconds()), held_for_ms, ..there }
-            }
-        }
+        Self { key, found, now: SystemTime::now() }
+    }
+
+    pub(super) const fn occupant(&self) -> &Occupant {
+        &self.found.busy.occupant
+    }
+
+    pub(super) const fn holder(&self) -> Option<&Holder> {
+        self.occupant().holder()
+    }
+
+    pub(super) const fn is_free(&self) -> bool {
+        matches!(self.occupant(), Occupant::Nobody)
+    }
+
+    pub(super) const fn is_no_lock(&self) -> bool {
+        matches!(self.occupant(), Occupant::Data(_))
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.holder().is_some_and(|holder| holder.pause)
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.found.busy.is_to_stop()
     }
 
     /// Whether redlock-run holds this slot or has recorded a run in it.
-    pub(super) const fn is_known(&self) -> bool {
-        self.holder.is_some() || self.last_run.is_some()
-    }
-}
-
-impl Run {
-    pub(super) fn new(record: Record) -> Self {
-        let took_ms = record.took().map(millis);
-        // Drop `succeeded`: the last success is reported per lock, in `last_success_at`.
-        let record = Record { holder: record.holder.in_whole_seconds(), succeeded: None, ..record };
-        let (result, code) = match record.end {
-            RunEnd::Status(0) => ("ok", Some(0)),
-            RunEnd::Status(code) => ("failed", Some(code)),
-            RunEnd::Signal(_) => ("signal", None),
-            RunEnd::Lost(_) => ("lost", None),
-            RunEnd::Killed(_) => ("killed", None),
-        };
-        let (started_at, ended_at) = (record.holder.since.clone(), in_utc(record.ended_at()));
-        Self { result, code, started_at, ended_at, record, took_ms }
+    pub(super) fn is_known(&self) -> bool {
+        self.holder().is_some() || self.last_run().is_some()
     }
 
-    pub(super) fn went_well(&self) -> bool {
-        self.record.end == RunEnd::Status(0)
+    /// `None` if the clocks disagree.
+    pub(super) fn held_for(&self) -> Option<Duration> {
+        self.holder()?.held_for(self.now)
     }
-}
 
-/// Serialises `value` as one line. Also escapes the control characters that serde leaves raw, since a terminal would
-/// interpret them.
-pub(super) fn json(value: &impl Serialize) -> serde_json::Result<String> {
-    let mut text = String::new();
-    for c in serde_json::to_string(value)?.chars() {
-        if c.is_control() || reorders(c) {
-            let _ = write!(text, "\\u{:04x}", c as u32);
-        } else {
-            text.push(c);
-        }
+    pub(super) fn expires_at(&self) -> Option<SystemTime> {
+        self.now.checked_add(self.found.busy.expires_in?)
     }
-    Ok(text + "\n")
+
+    /// The newest run without an end, unless a later one has ended.
+    pub(super) fn unfinished(&self) -> Option<Run<'_>> {
+        self.found.history.ends_unfinished().map(Run::Unfinished)
+    }
+
+    pub(super) const fn last_ended(&self) -> Option<&Record> {
+        self.found.last.as_ref()
+    }
+
+    /// The newest run that is over, with or without an end.
+    pub(super) fn last_run(&self) -> Option<Run<'_>> {
+        self.unfinished().or_else(|| self.last_ended().map(Run::Ended))
+    }
+
+    pub(super) fn last_success(&self) -> Option<SystemTime> {
+        self.last_ended()?.last_success().map(moment)
+    }
+
+    /// `None` unless the lock's runs have ticks.
+    pub(super) fn due(&self) -> Option<Due> {
+        due(self)
+    }
+
+    /// The next tick, or the one that was missed.
+    pub(super) fn next(&self) -> Option<SystemTime> {
+        self.due().filter(|due| due.what == Step::Start).map(|due| due.at)
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        self.due().is_some_and(|due| due.is_missed)
+    }
 }

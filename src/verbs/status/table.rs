@@ -1,86 +1,96 @@
-//! Tables: aligned and cut to the window's width on a terminal, tab-separated otherwise.
+//! The tables on a terminal: of locks, and of runs. Each column has one fact.
 
+use super::grid::{Column, GONE, Grid, WHOLE};
+use super::run::Run;
+use super::screen::{Cell, Screen, Tone};
 use super::state::{Lock, State};
-use super::words::{columns, last, standing};
+use super::words::{facts, host, long_result, roughly, short_result, short_when};
+use crate::duration::show;
 use crate::escape::escape;
-use std::io::IsTerminal;
+use crate::lease::Occupant;
 
-/// The state column is never cut below this width, which fits `held 5m12s by ci@runner-7`.
-const NARROWEST: usize = 25;
+/// Name, state, result and host stay to the last.
+const OF_LOCKS: [Column; 7] = [
+    Column { heading: "LOCK", least: [24, 20, 16, 16, 16, 10], has_names: true },
+    Column { heading: "STATE", least: [36, 32, 30, 28, 28, 16], has_names: true },
+    Column { heading: "LAST RUN", least: [11; 6], has_names: false },
+    Column { heading: "ENDED", least: [WHOLE, WHOLE, WHOLE, WHOLE, GONE, GONE], has_names: false },
+    Column { heading: "TOOK", least: [WHOLE, GONE, GONE, GONE, GONE, GONE], has_names: false },
+    Column { heading: "HOST", least: [16, 12, 12, 8, 8, 6], has_names: true },
+    Column { heading: "NEXT", least: [WHOLE, WHOLE, GONE, GONE, GONE, GONE], has_names: false },
+];
 
-/// Lock names are never cut below this width.
-const SHORTEST_NAME: usize = 15;
+const OF_RUNS: [Column; 5] = [
+    Column { heading: "LOCK", least: [24, 16, 16, 12, 12, 8], has_names: true },
+    Column { heading: "RESULT", least: [WHOLE, WHOLE, WHOLE, 11, 11, 11], has_names: false },
+    Column { heading: "ENDED", least: [WHOLE, WHOLE, WHOLE, WHOLE, WHOLE, GONE], has_names: false },
+    Column { heading: "TOOK", least: [WHOLE, WHOLE, GONE, GONE, GONE, GONE], has_names: false },
+    Column { heading: "HOLDER", least: [24, 16, 16, 16, 10, 10], has_names: true },
+];
 
-/// A line for each lock.
-pub(super) fn locks<'a>(states: impl Iterator<Item = &'a State>) -> String {
-    let row = |state: &State| [escape(state.key.as_bytes()), standing(state), last(state.last_run.as_ref())];
-    let rows = states.map(row);
-    if !std::io::stdout().is_terminal() {
-        return rows.map(|row| row.join("\t") + "\n").collect();
-    }
-    let heads = ["LOCK", "STATE", "LAST RUN"].map(str::to_owned);
-    fit(&[heads].into_iter().chain(rows).collect::<Vec<_>>())
+/// A line for each slot.
+pub(super) fn locks(screen: Screen, grid: &mut Grid, locks: &[Lock]) -> String {
+    let rows = locks.iter().flat_map(|lock| lock.slots.iter().map(|slot| row(lock, slot)));
+    grid.draw(screen, &OF_LOCKS, &rows.collect::<Vec<_>>())
 }
 
-/// A line for each recorded run, newest first. The lock column is omitted if there is only one lock.
-pub(super) fn history(locks: &[Lock]) -> String {
-    let mut rows = Vec::new();
-    if std::io::stdout().is_terminal() {
-        rows.push(["LOCK", "RESULT", "ENDED", "TOOK", "HOLDER"].map(str::to_owned));
-    }
-    for lock in locks {
-        for run in lock.runs() {
-            let [how, when, took, holder] = columns(&run).map(|text| text.unwrap_or_else(|| "-".to_owned()));
-            rows.push([escape(lock.key.as_bytes()), how, when, took, holder]);
+fn row(lock: &Lock, slot: &State) -> [Cell; 7] {
+    let run = slot.last_run();
+    let ended = slot.last_ended().filter(|_| slot.unfinished().is_none());
+    let plain = |text: Option<String>| Cell::from(text.unwrap_or_default());
+    [
+        escape(slot.key.as_bytes()).into(),
+        standing(lock, slot),
+        run.map_or_else(|| Tone::Plain.of("-"), |run| tone(run).of(short_result(run))),
+        plain(ended.map(|record| short_when(record.ended_at()))),
+        plain(ended.and_then(|record| record.took().map(show))),
+        plain(run.map(|run| host(run.holder()))),
+        plain(slot.next().map(short_when)),
+    ]
+}
+
+/// `idle`, `running 5m on ci-7`, `paused until 14:00`
+pub(super) fn standing(lock: &Lock, slot: &State) -> Cell {
+    let until =
+        || slot.expires_at().map_or_else(|| "for ever".into(), |end| format!("until {}", short_when(end)));
+    match slot.occupant() {
+        Occupant::Nobody if lock.is_unknown() => Tone::Notice.of("unknown"),
+        Occupant::Nobody if slot.is_overdue() => Tone::Alarm.of("overdue"),
+        Occupant::Nobody => Tone::Plain.of("idle"),
+        Occupant::Run(holder) if slot.is_stopping() => {
+            Tone::Notice.of(format!("stopping on {}", host(holder)))
         }
+        Occupant::Run(holder) => {
+            let since = slot.held_for().map(|since| format!(" {}", roughly(since))).unwrap_or_default();
+            let (tone, word) =
+                if slot.is_overdue() { (Tone::Alarm, "overrunning") } else { (Tone::Plain, "running") };
+            tone.of(format!("{word}{since} on {}", host(holder)))
+        }
+        Occupant::Acquire(_) if slot.is_paused() => Tone::Notice.of(format!("paused {}", until())),
+        Occupant::Acquire(_) => Tone::Notice.of(format!("acquired {}", until())),
+        Occupant::OtherTool | Occupant::Redisson => Tone::Notice.of("held by another tool"),
+        Occupant::Data(kind) => Tone::Alarm.of(format!("holds a {}", escape(kind.as_bytes()))),
     }
-    let first = usize::from(locks.len() == 1);
-    if !std::io::stdout().is_terminal() {
-        return rows.iter().map(|row| row[first..].join("\t") + "\n").collect();
-    }
-    let widths = [0, 1, 2, 3, 4].map(|column| widest(&rows, column));
-    let line = |row: &[String; 5]| {
-        let cells = row.iter().zip(widths).skip(first).map(|(cell, width)| format!("{cell:width$}"));
-        cut(cells.collect::<Vec<_>>().join("  ").trim_end(), terminal_width()) + "\n"
+}
+
+/// A line for each run, with the name of its lock if that is given.
+pub(super) fn runs<'a>(
+    screen: Screen,
+    grid: &mut Grid,
+    runs: impl Iterator<Item = (Option<&'a Lock>, Run<'a>)>,
+) -> String {
+    let row = |(lock, run): (Option<&Lock>, Run<'_>)| {
+        let [_, time, took, holder] = facts(run).map(|text| Cell::from(text.unwrap_or_default()));
+        let name = lock.map(|lock| escape(lock.key.as_bytes())).unwrap_or_default();
+        [name.into(), tone(run).of(long_result(run)), time, took, holder]
     };
-    rows.iter().map(line).collect()
+    grid.draw(screen, &OF_RUNS, &runs.map(row).collect::<Vec<_>>())
 }
 
-/// Fits the rows to the terminal. Shortens the names (in the middle) and the state, which may include a note, so that
-/// the last run stays visible.
-fn fit(rows: &[[String; 3]]) -> String {
-    let width = terminal_width();
-    let others = widest(rows, 1).min(NARROWEST) + widest(rows, 2) + 4;
-    let first = widest(rows, 0).min(width.saturating_sub(others).max(SHORTEST_NAME));
-    let second = widest(rows, 1).min(width.saturating_sub(first + widest(rows, 2) + 4).max(NARROWEST));
-    let line = |[lock, state, last]: &[String; 3]| {
-        let line =
-            format!("{:first$}  {:second$}  {last}", cut_in_the_middle(lock, first), cut(state, second));
-        cut(line.trim_end(), width) + "\n"
-    };
-    rows.iter().map(line).collect()
-}
-
-fn widest<const N: usize>(rows: &[[String; N]], column: usize) -> usize {
-    rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0)
-}
-
-fn terminal_width() -> usize {
-    terminal_size::terminal_size().map_or(usize::MAX, |(width, _)| width.0.into())
-}
-
-fn cut_in_the_middle(text: &str, width: usize) -> String {
-    let length = text.chars().count();
-    if length <= width {
-        return text.to_owned();
+fn tone(run: Run<'_>) -> Tone {
+    match run {
+        _ if run.is_failure() => Tone::Alarm,
+        Run::Ended(record) if record.cause.is_some() => Tone::Notice,
+        _ => Tone::Plain,
     }
-    let (before, behind) = (width / 2, (width - 1) / 2);
-    text.chars().take(before).chain(['…']).chain(text.chars().skip(length - behind)).collect()
-}
-
-fn cut(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        return text.to_owned();
-    }
-    text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
 }

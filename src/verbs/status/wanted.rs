@@ -5,9 +5,9 @@ use crate::cli::StatusArgs;
 use crate::clock::BootTime;
 use crate::config;
 use crate::exit_status::UserError;
-use crate::lease::{Key, SideKey};
-use crate::lock::{inspect, list};
-use crate::node::{Fault, Never, Nodes};
+use crate::lease::Key;
+use crate::lock::{list, read};
+use crate::node::{Fault, Never, Nodes, Reading};
 use crate::stderr::say;
 use crate::verbs::slots::{self, Trust};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,11 +58,11 @@ impl Wanted {
         matches!(self, Self::Keys(..))
     }
 
-    /// Reads the locks and their `side_keys`.
-    pub(super) fn find(&self, nodes: &mut Nodes, side_keys: &[SideKey]) -> Result<Vec<Lock>, Fault> {
+    /// Reads the locks.
+    pub(super) fn find(&self, nodes: &mut Nodes, reading: Reading<'_>) -> Result<Vec<Lock>, Fault> {
         let (patterns, given) = match self {
             Self::Keys(keys, given) => {
-                return keys.iter().map(|key| named(nodes, key, *given, side_keys)).collect();
+                return keys.iter().map(|key| named(nodes, key, *given, reading)).collect();
             }
             Self::Patterns(patterns, given) => (patterns, *given),
         };
@@ -73,15 +73,11 @@ impl Wanted {
         let mut locks = BTreeMap::new();
         for key in found {
             let empty = Lock { key: key.without_slot(), slots: Vec::new(), is_named: false };
-            locks
-                .entry(key.without_slot())
-                .or_insert(empty)
-                .slots
-                .push(inspect_slot(nodes, &key, side_keys)?);
+            locks.entry(key.without_slot()).or_insert(empty).slots.push(inspect_slot(nodes, &key, reading)?);
         }
         let exact = patterns.iter().filter(|name| !name.iter().any(|byte| b"*?".contains(byte)));
         for key in exact.filter_map(|name| Key::new(name.clone()).ok()) {
-            let mut lock = named(nodes, &key, given, side_keys)?;
+            let mut lock = named(nodes, &key, given, reading)?;
             let mut listed = locks.remove(&key).map(|listed| listed.slots).unwrap_or_default();
             listed.retain(|slot| lock.slots.iter().all(|known| known.key != slot.key));
             lock.slots.extend(listed);
@@ -94,19 +90,19 @@ impl Wanted {
     }
 }
 
-fn inspect_slot(nodes: &mut Nodes, key: &Key, side_keys: &[SideKey]) -> Result<State, Fault> {
-    let found = inspect(nodes, key, side_keys, BootTime::NEVER, &mut Never)?;
+fn inspect_slot(nodes: &mut Nodes, key: &Key, reading: Reading<'_>) -> Result<State, Fault> {
+    let found = read(nodes, key, reading, BootTime::NEVER, &mut Never)?;
     Ok(State::new(key.clone(), found))
 }
 
 /// Reads the `given` number of slots, or else the number that the lock's runs have recorded.
-fn named(nodes: &mut Nodes, key: &Key, given: Option<u32>, side_keys: &[SideKey]) -> Result<Lock, Fault> {
+fn named(nodes: &mut Nodes, key: &Key, given: Option<u32>, reading: Reading<'_>) -> Result<Lock, Fault> {
     let count = match given {
         None if *key == key.without_slot() => {
             slots::count(nodes, key, Trust::NewestRun, BootTime::NEVER, &mut Never)?
         }
         _ => given.unwrap_or(1),
     };
-    let slots = (1..=count).map(|number| inspect_slot(nodes, &key.slot(number), side_keys));
+    let slots = (1..=count).map(|number| inspect_slot(nodes, &key.slot(number), reading));
     Ok(Lock { key: key.clone(), slots: slots.collect::<Result<_, _>>()?, is_named: true })
 }

@@ -1,0 +1,56 @@
+//! The record at the start of a run, without which a run whose host dies would leave no trace.
+//!
+//! The renewer sends it between its renewals, and never waits for the answer beyond the next one.
+
+use super::options::{Held, LockOptions};
+use crate::clock::BootTime;
+use crate::duration::millis;
+use crate::lease::{Backoff, Start, Votes};
+use crate::node::{Begin, Interrupt, Interrupted, Nodes};
+use std::time::{Duration, SystemTime};
+
+/// How long a job must live before its start is recorded. A shorter run costs no request and no thread for it.
+const LASTS: Duration = Duration::from_millis(100);
+
+/// When the start is to be sent.
+#[derive(Clone)]
+pub(super) struct Beginning {
+    /// Never, once a majority has it or cannot take it.
+    pub(super) due: BootTime,
+    retries: Backoff,
+}
+
+impl Beginning {
+    pub(super) const fn never() -> Self {
+        Self { due: BootTime::NEVER, retries: Backoff::new(LASTS, Duration::from_secs(5)) }
+    }
+
+    pub(super) fn soon() -> Self {
+        Self { due: BootTime::now() + LASTS, ..Self::never() }
+    }
+
+    /// Sends the start, and waits for the answers until `until` at most.
+    pub(super) fn record(
+        &mut self,
+        nodes: &mut Nodes,
+        (options, held): (&LockOptions, &Held),
+        until: BootTime,
+        interrupt: &mut dyn Interrupt,
+    ) -> Result<(), Interrupted> {
+        let holder = held.value.holder();
+        let end_by = options.condition.zip(holder.since()).and_then(|(it, began)| it.must_end_by(began));
+        let end_by = end_by.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()).map(millis);
+        let start = &Start::new(held.fencing.unwrap_or_default(), holder.clone(), end_by);
+        let request = Begin { key: &options.slots[held.slot], token: held.value.token(), start };
+        let mut round = nodes.begin(request, BootTime::NEVER);
+        nodes.finish(&mut round, until, interrupt, |_| false)?;
+        // A user without the right to `K:runs` would be refused again.
+        let settled = round.answers.iter().flatten().filter(|answer| match answer {
+            Ok(answer) => answer.reply,
+            Err(fault) => !fault.kind.is_temporary(),
+        });
+        let is_done = settled.count() >= Votes::majority(nodes.count());
+        self.due = if is_done { BootTime::NEVER } else { BootTime::now() + self.retries.pause() };
+        Ok(())
+    }
+}

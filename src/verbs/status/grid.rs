@@ -1,0 +1,116 @@
+//! Fits a table to the terminal. Where it is too narrow, long names are cut and whole columns go.
+
+use super::screen::{Cell, Screen, Tone, cut, cut_in_the_middle};
+use unicode_width::UnicodeWidthStr;
+
+const GAP: usize = 2;
+
+/// How many steps a table takes from wide to narrow.
+const STEPS: usize = 6;
+
+/// A least width: the column is never cut.
+pub(super) const WHOLE: usize = usize::MAX;
+
+/// A least width: the column is left out.
+pub(super) const GONE: usize = 0;
+
+pub(super) struct Column {
+    pub(super) heading: &'static str,
+    /// The least width at each step. The table takes the first step that fits, and shares out the room that is left.
+    pub(super) least: [usize; STEPS],
+    /// It has names, which are cut in the middle.
+    pub(super) has_names: bool,
+}
+
+/// The widest text that each column has had. `--watch` keeps it, so that its columns do not jump to and fro.
+#[derive(Default)]
+pub(super) struct Grid {
+    widest: Vec<usize>,
+}
+
+impl Grid {
+    /// The headings and the rows. A column without any text is left out.
+    pub(super) fn draw<const N: usize>(
+        &mut self,
+        screen: Screen,
+        columns: &[Column; N],
+        rows: &[[Cell; N]],
+    ) -> String {
+        self.widest.resize(N, 0);
+        for (at, widest) in self.widest.iter_mut().enumerate() {
+            let width = rows.iter().map(|row| row[at].text.width()).max();
+            if width != Some(0) {
+                *widest = (*widest).max(columns[at].heading.len()).max(width.unwrap_or_default());
+            }
+        }
+        let widths = self.widths(columns, screen.width);
+        let line = |row: &[Cell; N]| {
+            let mut line = String::new();
+            for ((cell, column), width) in row.iter().zip(columns).zip(widths).filter(|it| it.1 != GONE) {
+                let text = if cell.text.is_empty() { "-" } else { &cell.text };
+                let text = if column.has_names { cut_in_the_middle(text, width) } else { cut(text, width) };
+                line += &screen.paint(cell.tone, &text);
+                line += &" ".repeat(width.saturating_sub(text.width()) + GAP);
+            }
+            line.trim_end().to_owned() + "\n"
+        };
+        line(&columns.each_ref().map(|column| Tone::Heading.of(column.heading)))
+            + &rows.iter().map(line).collect::<String>()
+    }
+
+    fn widths<const N: usize>(&self, columns: &[Column; N], room: usize) -> [usize; N] {
+        let at_step = |step: usize| std::array::from_fn(|at| self.widest[at].min(columns[at].least[step]));
+        let total = |widths: &[usize; N]| {
+            let shown = widths.iter().filter(|width| **width != GONE);
+            shown.map(|width| width + GAP).sum::<usize>().saturating_sub(GAP)
+        };
+        let fitting = (0..STEPS).map(at_step).find(|widths| total(widths) <= room);
+        let mut widths = fitting.unwrap_or_else(|| at_step(STEPS - 1));
+        while total(&widths) > room
+            && let Some(widest) = widths.iter_mut().max()
+        {
+            *widest -= 1;
+        }
+        while total(&widths) < room {
+            let are_cut = (0..N).filter(|at| (1..self.widest[*at]).contains(&widths[*at]));
+            let Some(narrowest) = are_cut.min_by_key(|at| widths[*at]) else { break };
+            widths[narrowest] += 1;
+        }
+        widths
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Column, GONE, Grid, Screen, WHOLE};
+
+    const COLUMNS: [Column; 3] = [
+        Column { heading: "LOCK", least: [8, 8, 8, 8, 8, 5], has_names: true },
+        Column { heading: "TOOK", least: [WHOLE, GONE, GONE, GONE, GONE, GONE], has_names: false },
+        Column { heading: "STATE", least: [WHOLE; 6], has_names: false },
+    ];
+
+    fn draw(grid: &mut Grid, width: usize, row: [&str; 3]) -> String {
+        let screen = Screen { width, height: 24, has_colour: false };
+        grid.draw(screen, &COLUMNS, &[row.map(|text| text.to_owned().into())])
+    }
+
+    #[test]
+    fn names_are_cut_and_then_whole_columns_go() {
+        let row = |width| draw(&mut Grid::default(), width, ["prod-eu-backup", "3m40s", "idle"]);
+        assert_eq!(row(80), "LOCK            TOOK   STATE\nprod-eu-backup  3m40s  idle\n");
+        assert_eq!(row(23), "LOCK       TOOK   STATE\nprod…ckup  3m40s  idle\n");
+        assert_eq!(row(21), "LOCK            STATE\nprod-eu-backup  idle\n");
+        for width in 1..30 {
+            assert!(row(width).lines().all(|line| line.chars().count() <= width), "{}", row(width));
+        }
+    }
+
+    #[test]
+    fn a_column_appears_with_its_first_text_and_never_shrinks() {
+        let mut grid = Grid::default();
+        assert_eq!(draw(&mut grid, 80, ["job", "", "idle"]), "LOCK  STATE\njob   idle\n");
+        assert_eq!(draw(&mut grid, 80, ["job", "3m40s", "idle"]), "LOCK  TOOK   STATE\njob   3m40s  idle\n");
+        assert_eq!(draw(&mut grid, 80, ["job", "", "idle"]), "LOCK  TOOK   STATE\njob   -      idle\n");
+    }
+}

@@ -1,0 +1,106 @@
+//! Text on a terminal: its colour, and its width in cells.
+
+use anstyle::{AnsiColor, Style};
+use std::io::IsTerminal;
+use unicode_width::UnicodeWidthStr;
+
+/// The terminal at standard output.
+#[derive(Clone, Copy)]
+pub(super) struct Screen {
+    pub(super) width: usize,
+    pub(super) height: usize,
+    pub(super) has_colour: bool,
+}
+
+/// How much attention a text needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Tone {
+    #[default]
+    Plain,
+    Heading,
+    /// Somebody has intervened, or something is unusual.
+    Notice,
+    /// Monitoring reports it.
+    Alarm,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cell {
+    pub(super) text: String,
+    pub(super) tone: Tone,
+}
+
+impl Tone {
+    pub(super) fn of(self, text: impl Into<String>) -> Cell {
+        Cell { text: text.into(), tone: self }
+    }
+}
+
+impl From<String> for Cell {
+    fn from(text: String) -> Self {
+        Tone::Plain.of(text)
+    }
+}
+
+impl Screen {
+    /// `None` if standard output is no terminal. One that does not tell its size has no limits.
+    pub(super) fn find() -> Option<Self> {
+        std::io::stdout().is_terminal().then(|| {
+            let size = terminal_size::terminal_size_of(std::io::stdout());
+            let (width, height) =
+                size.map_or((usize::MAX, usize::MAX), |(width, height)| (width.0.into(), height.0.into()));
+            let has_colour = !anstyle_query::no_color() && anstyle_query::term_supports_color();
+            Self { width, height, has_colour }
+        })
+    }
+
+    pub(super) fn paint(self, tone: Tone, text: &str) -> String {
+        let style = match tone {
+            _ if !self.has_colour => Style::new(),
+            Tone::Plain => Style::new(),
+            Tone::Heading => Style::new().bold(),
+            Tone::Notice => AnsiColor::Yellow.on_default(),
+            Tone::Alarm => AnsiColor::Red.on_default().bold(),
+        };
+        format!("{style}{text}{style:#}")
+    }
+}
+
+/// Cuts the end off a text that is wider than `width`.
+pub(super) fn cut(text: &str, width: usize) -> String {
+    if text.width() <= width {
+        return text.to_owned();
+    }
+    format!("{}…", head(text, width.saturating_sub(1)))
+}
+
+/// Cuts the middle out: names of locks and hosts often differ only at one end.
+pub(super) fn cut_in_the_middle(text: &str, width: usize) -> String {
+    if text.width() <= width {
+        return text.to_owned();
+    }
+    let before = head(text, width / 2);
+    let room = width.saturating_sub(before.width() + 1);
+    let tails = text.char_indices().rev().map(|(at, _)| &text[at..]);
+    format!("{before}…{}", tails.take_while(|tail| tail.width() <= room).last().unwrap_or_default())
+}
+
+fn head(text: &str, width: usize) -> &str {
+    let heads = text.char_indices().map(|(at, _)| &text[..at]);
+    heads.take_while(|head| head.width() <= width).last().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{cut, cut_in_the_middle};
+
+    #[test]
+    fn width_counts_cells() {
+        assert_eq!(cut("nightly", 7), "nightly");
+        assert_eq!(cut("nightly", 6), "night…");
+        assert_eq!(cut("夜間バックアップ", 6), "夜間…");
+        assert_eq!(cut("e\u{301}e\u{301}e\u{301}", 3), "e\u{301}e\u{301}e\u{301}");
+        assert_eq!(cut_in_the_middle("prod-eu-backup", 9), "prod…ckup");
+        assert_eq!(cut_in_the_middle("夜間バックアップ", 9), "夜間…ップ");
+    }
+}

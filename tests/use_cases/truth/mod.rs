@@ -1,0 +1,55 @@
+//! Monitoring tells the truth: after each step of a random history, `status` agrees with what the jobs have logged.
+//!
+//! `REDLOCK_TRIALS=300` is the long run; add `--nocapture` to see how often each kind of end occurred. A failure names
+//! its history, which `REDLOCK_HISTORY=N` repeats alone. `SEED` gives other histories. Without the call of
+//! `record_start` in `src/run/mod.rs` the test must fail.
+
+mod fleet;
+mod model;
+mod step;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use crate::support::rng::Rng;
+use crate::support::{in_parallel, trials};
+use fleet::Fleet;
+use model::Truth;
+use step::{Fate, Step};
+
+fn variable(name: &str) -> Option<u32> {
+    std::env::var(name).ok().map(|number| number.parse().expect("a number"))
+}
+
+#[test]
+fn monitoring_agrees_with_the_jobs_own_log() {
+    let (seed, only) = (variable("SEED").unwrap_or(1), variable("REDLOCK_HISTORY"));
+    let (count, fates) = (only.map_or_else(|| trials(4), |_| 1), Mutex::new(BTreeMap::new()));
+    in_parallel(count, |number| {
+        for fate in history(seed, only.unwrap_or(number)) {
+            *fates.lock().expect("no panic").entry(fate).or_insert(0) += 1;
+        }
+    });
+    let fates = fates.into_inner().expect("no panic");
+    println!("{count} histories, {} steps, no disagreement: {fates:#?}", fates.values().sum::<u32>());
+    assert!(count < 300 || Fate::ALL.iter().all(|fate| fates.get(fate) >= Some(&50)));
+}
+
+/// Each step is an hour of a job that runs hourly. The histories take turns: one node or three, with ticks or without.
+fn history(seed: u32, number: u32) -> Vec<Fate> {
+    let mut random = Rng::new(seed.into(), number.into());
+    let (nodes, has_ticks) = (if number % 2 == 0 { 1 } else { 3 }, number % 4 < 2 || random.chance(25));
+    let fleet = Fleet::new(nodes);
+    let mut truth = Truth::new(format!("SEED={seed} REDLOCK_HISTORY={number}"), has_ticks);
+    let steps = (0..10).map(|hour| {
+        let step = Step::draw(&mut random, hour, nodes, has_ticks);
+        step.take(&fleet, &mut truth);
+        fleet.pass(20);
+        // A majority knows all that matters.
+        let missing = (nodes > 1 && random.chance(30)).then(|| random.one_of(&[0, 1, 2]));
+        fleet.without(missing, || truth.compare(&fleet));
+        fleet.pass(40);
+        step.fate
+    });
+    steps.collect()
+}
