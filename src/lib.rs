@@ -70,6 +70,10 @@ fn carry_out(asked: cli::Invocation) -> anyhow::Result<Ending> {
         cli::Invocation::Verb(verb) => verbs::carry_out(&verb),
         cli::Invocation::Complete(words) => verbs::complete(&words),
         cli::Invocation::Text(text) => verbs::print(text),
+        cli::Invocation::Usage(text) => {
+            let _ = std::io::Write::write_all(&mut std::io::stderr(), text.as_bytes());
+            Ok(ExitStatus::Usage.into())
+        }
     }
 }
 

@@ -4,14 +4,21 @@ use clap::{Args, Parser, ValueHint};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+// The groups of `--help`. They come in the order of their first options.
+const LOCK: &str = "The lock";
+const WAITING: &str = "Waiting";
+const COMMAND: &str = "The command";
+const TICKS: &str = "One run per tick";
+const REDIS: &str = "Redis";
+
 const EXAMPLES: &str = "\
 Examples:
   redlock-run --key deploy -- ./deploy.sh         wait for the lock, then run
-  redlock-run --once-per 1d -k backup -- backup   one run a night, on any host
+  redlock-run --schedule @daily -k db -- backup   one run a night, on any host
   redlock-run -n -E 0 -k report -- make report    skip if it runs elsewhere
   redlock-run status                              show holders and last results";
 
-const STATUSES: &str = "\
+pub(super) const STATUSES: &str = "\
 Exit status: the command's own; if a signal killed it, redlock-run dies of that
 signal. Of redlock-run itself: 64 wrong usage, 69 Redis unavailable, 70 a bug,
 71 system error, 75 held by another, 76 not a lock, 77 refused, 78 contradictory
@@ -30,9 +37,8 @@ const VERSION: &str = match option_env!("REDLOCK_RUN_VERSION") {
     name = "redlock-run",
     version = VERSION,
     about = "Run a command while holding a named Redis lock",
-    override_usage = "redlock-run [OPTIONS] --key KEY [--] COMMAND [ARG]...\n       redlock-run status [OPTIONS] [KEY]...\n       redlock-run acquire --ttl TIME KEY... | release --token TOKEN KEY...\n       redlock-run stop KEY | check | completions SHELL | man",
+    override_usage = "redlock-run [OPTIONS] --key KEY [--] COMMAND [ARG]...\n       redlock-run VERB [OPTIONS] [KEY]...",
     before_long_help = EXAMPLES,
-    after_help = STATUSES,
     max_term_width = 80,
     infer_long_args = false,
     disable_help_subcommand = true
@@ -42,11 +48,9 @@ pub struct RunArgs {
     #[arg(short, long, value_name = "KEY", alias = "lock")]
     pub key: Option<OsString>,
 
-    #[command(flatten)]
-    pub server: ServerArgs,
-
     /// How long the lock outlives its holder; renewed while the command runs [default: 30s]
     #[arg(
+        help_heading = LOCK,
         short,
         long,
         value_name = "TIME",
@@ -55,11 +59,12 @@ pub struct RunArgs {
     pub ttl: Option<OsString>,
 
     /// Do not wait: exit with 75 when the lock is held
-    #[arg(short, long, visible_aliases = ["nb", "nonblocking"])]
+    #[arg(help_heading = WAITING, short, long, visible_aliases = ["nb", "nonblocking"])]
     pub nonblock: bool,
 
-    /// Wait at most this long [default: for ever]
+    /// Wait at most this long, as in 10m [default: for ever]
     #[arg(
+        help_heading = WAITING,
         short,
         long,
         value_name = "TIME",
@@ -70,6 +75,7 @@ pub struct RunArgs {
 
     /// Status when the lock is held or the wait runs out, 0 to 255 [default: 75]
     #[arg(
+        help_heading = WAITING,
         short = 'E',
         long,
         value_name = "N",
@@ -79,6 +85,7 @@ pub struct RunArgs {
 
     /// End the command after this long, with status 124
     #[arg(
+        help_heading = COMMAND,
         long,
         value_name = "TIME",
         long_help = "When the command has run for this long, all of its processes, daemons included, get TERM (--signal), and KILL after --kill-after. The lock is kept until they have ended. The status is 124, and a tick counts as done and failed"
@@ -86,11 +93,12 @@ pub struct RunArgs {
     pub time_limit: Option<OsString>,
 
     /// What a lost lock does to the command: stop or warn [default: stop]
-    #[arg(long, value_name = "ACTION", value_parser = ["stop", "warn"], hide_possible_values = true)]
+    #[arg(help_heading = COMMAND, long, value_name = "ACTION", value_parser = ["stop", "warn"], hide_possible_values = true)]
     pub on_lost: Option<String>,
 
     /// Delay before KILL [default: up to 5s on a lost lock, else 10s]
     #[arg(
+        help_heading = COMMAND,
         long,
         value_name = "TIME",
         long_help = "Time between TERM and KILL when the lock is lost, at most half of the TTL; 0 sends both together [default: min(5s, TTL/4)]. Also, whatever the TTL, at --time-limit, after stop --force, and for the remaining processes of a command that was asked to stop and has ended [default: 10s]. The command itself gets no KILL after a forwarded signal or a plain stop"
@@ -98,11 +106,12 @@ pub struct RunArgs {
     pub kill_after: Option<OsString>,
 
     /// Signal that ends the command, instead of TERM
-    #[arg(long, value_name = "SIGNAL")]
+    #[arg(help_heading = COMMAND, long, value_name = "SIGNAL")]
     pub signal: Option<String>,
 
-    /// One run per tick of this crontab line, on whichever host
+    /// One run per tick of a crontab line, as in '0 3 * * *'
     #[arg(
+        help_heading = TICKS,
         long,
         value_name = "EXPR",
         long_help = "With the same crontab line on every host, complete one run per tick (scheduled time). EXPR is the line's five time fields in quotes, or @daily and its kind; CRON_TZ=ZONE in front names the time zone [default: this host's]. If the running host dies, another takes over. A start that finds its tick done exits with 0, or with 75 if that run failed"
@@ -111,6 +120,7 @@ pub struct RunArgs {
 
     /// As --schedule, for ticks that five fields cannot express
     #[arg(
+        help_heading = TICKS,
         long,
         value_name = "TIME",
         long_help = "As --schedule, for ticks that five fields cannot express: they are guessed from the runs. TIME is the shortest interval between two ticks. A start that finds its tick done exits with 0, even if that run failed. Ignored when typed in a shell"
@@ -119,15 +129,16 @@ pub struct RunArgs {
 
     /// With --schedule or --once-per: start after a random delay of up to TIME
     #[arg(
+        help_heading = TICKS,
         long,
         value_name = "TIME",
-        hide_short_help = true,
         long_help = "With --schedule or --once-per: start after a random delay of up to TIME, so that the hosts of a fleet take turns and do not all ask at once. At most a quarter of the time to the next tick"
     )]
     pub splay: Option<OsString>,
 
     /// Do nothing if a run with a larger N has been started
     #[arg(
+        help_heading = LOCK,
         long,
         value_name = "N",
         long_help = "Do nothing if a run with a larger N has been started, so that an older deployment never follows a newer one. N must grow with each commit, as $(git show -s --format=%ct) does. For a roll-back leave it out"
@@ -135,19 +146,24 @@ pub struct RunArgs {
     pub newest: Option<OsString>,
 
     /// Up to this many runs at once [default: 1]
-    #[arg(long, value_name = "N")]
+    #[arg(help_heading = LOCK, long, value_name = "N")]
     pub slots: Option<OsString>,
 
+    /// Take the lock alone. This is the default; for flock's sake, also -e
+    #[arg(help_heading = LOCK, short = 'x', long, short_alias = 'e')]
+    pub exclusive: bool,
+
     /// Leave nothing in Redis: no record, no fencing
-    #[arg(long, alias = "no-fencing")]
+    #[arg(help_heading = LOCK, long, alias = "no-fencing")]
     pub no_trace: bool,
 
     /// No guard: COMMAND's children may outlive a killed redlock-run
-    #[arg(long, hide_short_help = true)]
+    #[arg(help_heading = COMMAND, long)]
     pub no_guard: bool,
 
     /// Text that status and waiting runs show
     #[arg(
+        help_heading = LOCK,
         long,
         value_name = "TEXT",
         long_help = "Text that status and waiting runs show; cut to 200 characters [env: REDLOCK_RUN_NOTE]"
@@ -155,8 +171,11 @@ pub struct RunArgs {
     pub note: Option<OsString>,
 
     /// Run STRING with /bin/sh -c instead of a command
-    #[arg(short = 'c', long = "command", value_name = "STRING")]
+    #[arg(help_heading = COMMAND, short = 'c', long = "command", value_name = "STRING")]
     pub shell_command: Option<OsString>,
+
+    #[command(flatten)]
+    pub server: ServerArgs,
 
     #[command(flatten)]
     pub output: OutputArgs,
@@ -169,20 +188,22 @@ pub struct RunArgs {
 /// Redis addresses, credentials and timeouts.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerArgs {
-    /// Redis to use, several for a majority [default: <redis://127.0.0.1:6379/0>]
-    #[arg(short, long, value_name = "URL", value_hint = ValueHint::Url, long_help = "Redis to use: redis://[user[:password]@]host[:port][/db], rediss:// for TLS, unix://path[?db=N], host[:port] or the path of a socket. Given more than once, the lock is held on a majority of these servers [default: redis://127.0.0.1:6379/0] [env: REDLOCK_RUN_URL, then the same in /etc/redlock-run.conf, then REDIS_URL]")]
+    /// The Redis, as in HOST:PORT [env: REDLOCK_RUN_URL]
+    #[expect(clippy::doc_markdown, reason = "this is the help's text")]
+    #[arg(help_heading = REDIS, short, long, value_name = "URL", value_hint = ValueHint::Url, long_help = "Redis to use: redis://[user[:password]@]host[:port][/db], rediss:// for TLS, unix://path[?db=N], host[:port] or the path of a socket. Given more than once, the lock is held on a majority of these servers [default: redis://127.0.0.1:6379/0] [env: REDLOCK_RUN_URL, then the same in /etc/redlock-run.conf, then REDIS_URL]")]
     pub url: Vec<OsString>,
 
     /// ACL user
-    #[arg(long, value_name = "NAME")]
+    #[arg(help_heading = REDIS, long, hide_short_help = true, value_name = "NAME")]
     pub user: Option<OsString>,
 
     /// File that holds the password
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, long_help = "File that holds the password; a final newline is dropped [env: REDLOCK_RUN_PASSWORD, then REDISCLI_AUTH; these hold the password itself]")]
+    #[arg(help_heading = REDIS, long, value_name = "FILE", value_hint = ValueHint::FilePath, long_help = "File that holds the password; a final newline is dropped [env: REDLOCK_RUN_PASSWORD, then REDISCLI_AUTH; these hold the password itself]")]
     pub password_file: Option<PathBuf>,
 
     /// Treat the addresses as Sentinels, and ask them for this master
     #[arg(
+        help_heading = REDIS,
         long,
         value_name = "MASTER",
         hide_short_help = true,
@@ -191,19 +212,20 @@ pub struct ServerArgs {
     pub sentinel: Option<OsString>,
 
     /// CA certificate to verify the server with [default: the system's authorities]
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the CA certificate to verify the server with, or the server's own certificate [default: the authorities that this system trusts] [env: REDLOCK_RUN_CACERT]")]
+    #[arg(help_heading = REDIS, long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the CA certificate to verify the server with, or the server's own certificate [default: the authorities that this system trusts] [env: REDLOCK_RUN_CACERT]")]
     pub cacert: Option<PathBuf>,
 
     /// Client certificate, if the server requires one
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the client certificate, if the server requires one [env: REDLOCK_RUN_CERT]")]
+    #[arg(help_heading = REDIS, long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the client certificate, if the server requires one [env: REDLOCK_RUN_CERT]")]
     pub cert: Option<PathBuf>,
 
     /// Private key of the client certificate
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the private key of the client certificate [env: REDLOCK_RUN_CERT_KEY]")]
+    #[arg(help_heading = REDIS, long, value_name = "FILE", value_hint = ValueHint::FilePath, hide_short_help = true, long_help = "For rediss://: the private key of the client certificate [env: REDLOCK_RUN_CERT_KEY]")]
     pub cert_key: Option<PathBuf>,
 
     /// Name that the server's certificate must match [default: the host of its address]
     #[arg(
+        help_heading = REDIS,
         long,
         value_name = "NAME",
         hide_short_help = true,
@@ -212,11 +234,11 @@ pub struct ServerArgs {
     pub sni: Option<OsString>,
 
     /// Timeout for connecting, name resolution included [default: 2s]
-    #[arg(long, value_name = "TIME", allow_negative_numbers = true)]
+    #[arg(help_heading = REDIS, long, hide_short_help = true, value_name = "TIME", allow_negative_numbers = true)]
     pub connect_timeout: Option<OsString>,
 
     /// Timeout for each reply [default: 1s]
-    #[arg(long, value_name = "TIME", allow_negative_numbers = true)]
+    #[arg(help_heading = REDIS, long, hide_short_help = true, value_name = "TIME", allow_negative_numbers = true)]
     pub command_timeout: Option<OsString>,
 }
 

@@ -19,6 +19,13 @@ pub(super) fn hint(option: &str, words: &[OsString]) -> String {
         ("-s", Some(path)) if path.contains('/') => Some("did you mean --url PATH?"),
         ("--pass" | "--password" | "--askpass", _) => Some("did you mean --password-file FILE?"),
         ("-a", value) if value.is_some() || is_attached => Some("did you mean --password-file FILE?"),
+        // Those of flock(1).
+        ("-o" | "--close", _) if verb.is_none() => {
+            Some("leave it out: what the command leaves behind never keeps the lock")
+        }
+        ("-F" | "--no-fork", _) if verb.is_none() => {
+            Some("leave it out: redlock-run must stay, to renew the lock")
+        }
         ("--tls", _) => Some("did you mean --url rediss://HOST:PORT?"),
         ("--limit" | "--max-time" | "--max-runtime" | "--run-timeout", _) if verb.is_none() => {
             Some("to limit how long the command runs: --time-limit 2h")

@@ -3,14 +3,18 @@
 //! | file | |
 //! |---|---|
 //! | `slips`, `guess` | hints for common mistakes in a command line, and for unknown options |
+//! | `flock` | the answer to a line in the form of flock(1) |
+//! | `help` | the short forms of the help |
 //! | `plain` | a fast path for the usual line of a run |
-//! | `verbs`, `args` | options and help |
+//! | `verbs`, `args` | options, and their texts in the help |
 //!
 //! Only the first word can be a verb. In a run, the command begins at the first word that is not an option, even if that
 //! word is `status`. So runs and verbs have a parser each.
 
 mod args;
+mod flock;
 mod guess;
+mod help;
 mod plain;
 mod slips;
 mod verbs;
@@ -21,6 +25,7 @@ pub use slips::incomplete;
 pub use verbs::{AcquireArgs, CheckArgs, ReleaseArgs, Shell, StatusArgs, StopArgs, Verb};
 
 use crate::exit_status::UserError;
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::ffi::OsString;
 
@@ -49,12 +54,17 @@ pub enum Invocation {
     Complete(Vec<String>),
     /// `--help`, `--version`: a text for standard output.
     Text(String),
+    /// No arguments: a text for standard error.
+    Usage(String),
 }
 
 /// Reads the words after the program's name.
 pub fn parse(words: &[OsString]) -> Result<Invocation, UserError> {
     if let Some(run) = plain_run(words) {
         return Ok(Invocation::Run(run.into()));
+    }
+    if words.is_empty() {
+        return Ok(Invocation::Usage(help::usage()));
     }
     if words.first().is_some_and(|word| word == "complete") {
         let rest = words.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
@@ -75,8 +85,19 @@ pub fn parse(words: &[OsString]) -> Result<Invocation, UserError> {
         },
         Err(error) if !error.use_stderr() => slips::help_for_a_host(&words)
             .or_else(|| slips::text_instead_of_a_run(&words))
-            .map_or_else(|| Ok(Invocation::Text(error.render().to_string())), Err),
+            .map_or_else(|| Ok(Invocation::Text(text(&error, &words))), Err),
         other => other.map_err(|error| slips::not_understood(&error, &words)),
+    }
+}
+
+/// The help or the version that clap has been asked for.
+fn text(asked: &clap::Error, words: &[OsString]) -> String {
+    if asked.kind() == ErrorKind::DisplayVersion || words.first().is_some_and(is_verb) {
+        asked.render().to_string()
+    } else if words.iter().any(|word| word == "--help") {
+        run_command().after_help(help::all_verbs() + "\n" + args::STATUSES).render_long_help().to_string()
+    } else {
+        help::one_screen()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::args::RunArgs;
 use super::guess::{self, NAMES_A_HOST};
-use super::is_verb;
+use super::{flock, is_verb};
 use crate::escape::{escape, shell_word};
 use crate::exit_status::{UserError, usage};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -72,17 +72,16 @@ pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserEr
         let line = format!("redlock-run --key {key} -- {command}{more}");
         return Some(usage("no lock is named").hint(line));
     }
-    if !ours.is_empty() {
-        return None;
-    }
+    let as_for_flock = || flock::corrected(ours, &run.command);
     let verb = match first {
+        _ if !ours.is_empty() => return as_for_flock(),
         "list" | "ls" | "locks" | "show" | "stat" | "stats" | "stauts" | "satus" | "statsu" => "status",
         "history" => "status --history",
         "metrics" => "status --metrics",
         "kill" | "cancel" | "abort" => "stop",
         "pause" | "lock" | "aquire" | "accquire" => "acquire",
         "resume" | "unlock" | "relase" | "realease" | "free" => "release",
-        _ => return None,
+        _ => return as_for_flock(),
     };
     Some(usage(format!("unknown verb '{first}'")).hint(format!("did you mean redlock-run {verb}?")))
 }

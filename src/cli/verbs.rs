@@ -11,7 +11,7 @@ pub enum Verb {
     /// Test that locking works
     #[command(long_about = "Test that locking works, and report settings that put locks at risk")]
     Check(CheckArgs),
-    /// Take locks, which pauses their jobs, and print the token that releases them
+    /// Take locks for several steps, and print the token for release
     #[command(
         long_about = "Take locks and print the token that releases them. The locks are not renewed. A pattern such as prod-* pauses all matching jobs: they wait or are skipped until the locks are released"
     )]
@@ -53,7 +53,7 @@ pub struct StatusArgs {
     #[arg(long, conflicts_with_all = ["watch", "metrics"])]
     pub failed: bool,
 
-    /// For monitoring: list the --once-per locks whose run is overdue
+    /// For monitoring: list the locks whose scheduled run is overdue
     #[arg(long, conflicts_with_all = ["watch", "history", "metrics"])]
     pub overdue: bool,
 

@@ -173,19 +173,6 @@ fn short_options_can_be_combined_and_take_attached_values() {
 }
 
 #[test]
-fn help_is_short_or_long_and_goes_to_stdout() {
-    let short = Run::without_url(["-h"]).finish();
-    let text = short.stdout_text();
-    short.check(text.lines().count() <= 50, "at most 50 lines");
-    short.check(text.lines().all(|line| line.chars().count() <= 80), "at most 80 columns");
-    short.stdout(&text).expect_status(0);
-    let long = Run::without_url(["--help"]).finish();
-    let text = long.stdout_text();
-    long.check(text.contains("redlock-run --key"), "an example");
-    long.stdout(&text).expect_status(0);
-}
-
-#[test]
 fn help_never_shows_values_of_the_environment() {
     for option in ["-h", "--help"] {
         let outcome = Run::without_url([option])

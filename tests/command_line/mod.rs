@@ -6,7 +6,7 @@ mod acquire_verb;
 mod bad_input;
 /// `check`.
 mod check;
-/// Arguments, durations, help.
+/// Arguments, durations, precedence.
 mod cli;
 /// Compatibility with released programs.
 mod compatibility;
@@ -16,8 +16,12 @@ mod completions;
 mod default_address;
 /// The commands of the documentation.
 pub(crate) mod documentation;
+/// Lines that were written for flock(1).
+mod flock;
 /// What we print can be followed without harm.
 mod harmless_hints;
+/// The short and the long help.
+mod help;
 /// Hosts that only the system's own resolver knows.
 mod host_names;
 /// What scripts rely on: options, verbs, variables, statuses, JSON.

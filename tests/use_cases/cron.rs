@@ -116,7 +116,8 @@ fn three_hosts_complete_one_run_a_tick_though_one_is_old_and_one_dies_under_its_
     wait_until("all ticks are done", Duration::from_secs(600), || logged("ended").len() >= MINUTES);
     stays("the last tick is not repeated", Duration::from_secs(10), || logged("began").len() == MINUTES + 1);
 
-    let history = Run::on(&server, ["status", "--history", "report"]).finish().stdout_text();
+    let history =
+        Run::of(&program, ["status", "--url", &server.url(), "--history", "report"]).finish().stdout_text();
     println!("{}\n{history}", job_dir.read("log"));
     let (winners, minutes): (BTreeSet<String>, Vec<u64>) = logged("ended").into_iter().unzip();
     assert_eq!(minutes, (minutes[0]..).take(MINUTES).collect::<Vec<_>>(), "one completed run a tick");

@@ -100,6 +100,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     entry("--slots", "2", |scene| scene.busy(1).ending().is_some_and(|end| end.stdout_text() == "ran\n"))
         .nested(Nested::HasNone),
+    Entry { is_default: true, ..entry("--exclusive", "", takes_the_lock) },
     entry("--no-trace", "", |scene| {
         let ran = scene.finish("echo ran").stdout_text() == "ran\n";
         ran && ["fence", "last", "runs"]
@@ -141,6 +142,8 @@ pub(super) struct Entry {
     /// Used beside the options that are observed; empty for a flag.
     pub(super) value: &'static str,
     pub(super) has_effect: fn(Scene<'_>) -> bool,
+    /// The option only spells out what a run does anyway.
+    pub(super) is_default: bool,
     pub(super) needs: Needs,
     pub(super) nested: Nested,
 }
@@ -163,7 +166,7 @@ pub(super) enum Nested {
 }
 
 const fn entry(option: &'static str, value: &'static str, has_effect: fn(Scene<'_>) -> bool) -> Entry {
-    Entry { option, value, has_effect, needs: Needs::Nothing, nested: Nested::HasEffect }
+    Entry { option, value, has_effect, is_default: false, needs: Needs::Nothing, nested: Nested::HasEffect }
 }
 
 impl Entry {

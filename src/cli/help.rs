@@ -1,0 +1,61 @@
+//! The help for a first visit: `-h`, and `redlock-run` alone. Both are made from the definition, like `--help`.
+
+use clap::{Arg, Command};
+use std::fmt::Write;
+
+const USAGE: &str = "\
+Usage: redlock-run [OPTIONS] --key KEY [--] COMMAND [ARG]...
+ as in redlock-run --key deploy -- ./deploy.sh
+";
+
+/// The options that most people need.
+const FIRST: [&str; 6] = ["key", "url", "nonblock", "wait", "time-limit", "schedule"];
+
+/// Verbs that a package has already run for its user.
+const FOR_INSTALLING: [&str; 2] = ["completions", "man"];
+
+/// For `redlock-run` alone.
+pub(super) fn usage() -> String {
+    let all = super::command();
+    let verbs: Vec<&str> = everyday_verbs(&all).map(Command::get_name).collect();
+    format!("{USAGE}    or redlock-run {} ...\nMore:  redlock-run -h\n", verbs.join("|"))
+}
+
+/// For `-h`: at most 24 lines of 80 columns.
+pub(super) fn one_screen() -> String {
+    let all = super::command();
+    let mut text = format!("{}\n\n{USAGE}\n", super::run_command().get_about().unwrap_or_default());
+    for option in
+        FIRST.iter().filter_map(|long| all.get_arguments().find(|option| option.get_long() == Some(long)))
+    {
+        let _ = writeln!(text, "  {:23}{}", written(option), option.get_help().unwrap_or_default());
+    }
+    format!(
+        "{text}\n{}All options, verbs and exit statuses: redlock-run --help\n",
+        listed(everyday_verbs(&all))
+    )
+}
+
+/// For the end of `--help`.
+pub(super) fn all_verbs() -> String {
+    listed(super::command().get_subcommands())
+}
+
+fn everyday_verbs(all: &Command) -> impl Iterator<Item = &Command> {
+    all.get_subcommands().filter(|verb| !FOR_INSTALLING.contains(&verb.get_name()))
+}
+
+fn listed<'a>(verbs: impl Iterator<Item = &'a Command>) -> String {
+    verbs.fold("Verbs, each with its own -h:\n".to_owned(), |mut text, verb| {
+        let _ = writeln!(text, "  {:13}{}", verb.get_name(), verb.get_about().unwrap_or_default());
+        text
+    })
+}
+
+/// `-k, --key KEY`
+fn written(option: &Arg) -> String {
+    let short = option.get_short().map(|letter| format!("-{letter},")).unwrap_or_default();
+    let value =
+        option.get_value_names().and_then(<[_]>::first).filter(|_| option.get_action().takes_values());
+    format!("{short:4}--{} {}", option.get_long().unwrap_or_default(), value.map_or("", |name| name.as_str()))
+}

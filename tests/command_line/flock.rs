@@ -1,0 +1,64 @@
+//! Lines that were written for flock(1).
+
+use crate::support::jobs::{KEY, holding, sh};
+use crate::support::{Run, Server};
+
+#[test]
+fn the_options_for_an_exclusive_lock_are_accepted() {
+    let server = Server::start();
+    for option in ["-x", "-e", "--exclusive"] {
+        let _holder = holding(&server, &[option]);
+        sh(&server, &["-xn", "-q"], "echo ran").finish().expect_status(75);
+        server.redis.send(&["DEL", KEY]);
+    }
+}
+
+#[test]
+fn a_line_in_flocks_form_is_answered_with_the_same_line_corrected() {
+    let server = Server::start();
+    let long = "x".repeat(300);
+    for (line, corrected, prints) in [
+        (
+            "-n /run/lock/x echo 'a  b' c".to_owned(),
+            "-n --key /run/lock/x -- echo 'a  b' c".to_owned(),
+            "a  b c",
+        ),
+        (
+            "-w 10 /tmp/x.lock -c 'echo a | cat'".into(),
+            "-w 10 --key /tmp/x.lock -c 'echo a | cat'".into(),
+            "a",
+        ),
+        (
+            "-xn -E 0 nightly echo \"';a'\"".into(),
+            r"-xn -E 0 --key nightly -- echo ''\'';a'\'''".into(),
+            "';a'",
+        ),
+        ("-- /tmp echo a".into(), "--key /tmp -- echo a".into(), "a"),
+        (format!("/tmp true {long}"), format!("--key /tmp -- true {long}"), ""),
+    ] {
+        let run = |line: &str| {
+            Run::of("sh", ["-c", &format!("redlock-run {line}")])
+                .env("REDLOCK_RUN_URL", server.url())
+                .finish()
+        };
+        run(&line).stderr_contains(&format!("hint: redlock-run {corrected}\n")).expect_status(64);
+        assert_eq!(run(&corrected).stdout_text().trim(), prints);
+    }
+}
+
+#[test]
+fn the_corrected_line_repeats_no_password_and_takes_no_command_for_a_file() {
+    let server = Server::start();
+    for (line, hint) in [
+        (
+            "-u redis://:S3cret@h /run/x true --password S3cret TOKEN=S3cret -v",
+            "-u … --key /run/x -- true --password … … -v",
+        ),
+        ("/bin/echo true", "--key NAME -- COMMAND"),
+        ("sh -c true", "--key NAME -- COMMAND"),
+        ("-n 9", "a descriptor cannot hold a lock"),
+        ("-o /run/x true", "leave it out"),
+    ] {
+        Run::on(&server, line.split(' ')).finish().stderr_contains(hint).expect_status(64);
+    }
+}
