@@ -56,6 +56,9 @@ impl Pattern {
     }
 
     fn matches_name(&self, name: &[u8]) -> bool {
+        if self.0 == [Piece::Anything] {
+            return true;
+        }
         let name = units(name);
         // For each length, whether the pieces so far match that much of the name.
         let mut matched: Vec<bool> = (0..=name.len()).map(|length| length == 0).collect();
@@ -74,6 +77,17 @@ impl Pattern {
             matched = next;
         }
         matched[name.len()]
+    }
+
+    /// A pattern that matches all that any of `patterns` matches: the only one, or their common beginning and a star.
+    pub fn covering(patterns: &[Self]) -> Self {
+        let [first, others @ ..] = patterns else { return Self(Vec::new()) };
+        let shared = |other: &Self| first.0.iter().zip(&other.0).take_while(|(one, two)| one == two).count();
+        others
+            .iter()
+            .map(shared)
+            .min()
+            .map_or_else(|| first.clone(), |length| Self([&first.0[..length], &[Piece::Anything]].concat()))
     }
 
     /// A pattern for SCAN that matches each name that this one matches, with any ending.

@@ -3,7 +3,7 @@
 use super::round::fault_of;
 use crate::clock::BootTime;
 use crate::lease::{History, Key, Occupant, Record, RunEnd, SideKey, Votes};
-use crate::node::{Busy, Denied, Fault, FaultKind, Inspect, Interrupt, KeyState, Nodes, Reading};
+use crate::node::{Answers, Busy, Denied, Fault, FaultKind, Inspect, Interrupt, KeyState, Nodes, Reading};
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
 /// `side_keys`. A node that fails may hold the lock, so it counts as a vote for each value that another node returns.
@@ -18,17 +18,66 @@ pub fn inspect(
     read(nodes, key, Reading { side_keys, all_runs: false }, limit, interrupt)
 }
 
-/// Like [`inspect`]. Side keys that the user may not read are left out, and listed in the result.
-pub fn read(
+/// Like [`inspect`], for many keys in few round trips. Side keys that the user may not read are left out, and listed in
+/// the result.
+pub fn read_each(
+    nodes: &mut Nodes,
+    keys: &[Key],
+    reading: Reading<'_>,
+    limit: BootTime,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Vec<Result<KeyState, Fault>>, Fault> {
+    let mut all = read_batch(nodes, keys.iter(), reading, limit, interrupt)?;
+    let mut refused: Vec<usize> = (0..keys.len()).collect();
+    loop {
+        refused.retain(|at| all[*at].as_ref().is_err_and(is_refusal));
+        let Some(first) = refused.pop() else { return Ok(all) };
+        // What the user may read of one lock is likely to hold for the others.
+        let found = match read(nodes, &keys[first], reading, limit, interrupt) {
+            Ok(found) => found,
+            Err(fault) if is_refusal(&fault) => continue,
+            Err(fault) => return Err(fault),
+        };
+        let mut side_keys = reading.side_keys.to_vec();
+        side_keys.retain(|side_key| found.refused.iter().all(|(other, _)| other != side_key));
+        let (others, reading) =
+            (refused.iter().map(|at| &keys[*at]), Reading { side_keys: &side_keys, ..reading });
+        for (at, again) in refused.iter().zip(read_batch(nodes, others, reading, limit, interrupt)?) {
+            all[*at] = again.map(|again| KeyState { refused: found.refused.clone(), ..again });
+        }
+        all[first] = Ok(found);
+    }
+}
+
+fn read_batch<'a>(
+    nodes: &mut Nodes,
+    keys: impl Iterator<Item = &'a Key>,
+    reading: Reading<'a>,
+    limit: BootTime,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Vec<Result<KeyState, Fault>>, Fault> {
+    let requests: Vec<_> = keys.map(|key| Inspect { key, reading }).collect();
+    Ok(nodes.ask_each(&requests, limit, interrupt)?.into_iter().map(of_majority).collect())
+}
+
+fn is_refusal(fault: &Fault) -> bool {
+    fault.kind == FaultKind::Denied(Denied::Key)
+}
+
+/// Reads one key, and finds out what the user may read of it.
+fn read(
     nodes: &mut Nodes,
     key: &Key,
     reading: Reading<'_>,
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<KeyState, Fault> {
-    let is_refusal = |fault: &Fault| fault.kind == FaultKind::Denied(Denied::Key);
     let mut ask = |nodes: &mut Nodes, side_keys: &[SideKey]| {
-        read_once(nodes, key, Reading { side_keys, ..reading }, limit, interrupt)
+        of_majority(nodes.ask(
+            Inspect { key, reading: Reading { side_keys, ..reading } },
+            limit,
+            interrupt,
+        )?)
     };
     let first = ask(nodes, reading.side_keys);
     if !first.as_ref().is_err_and(is_refusal) {
@@ -58,26 +107,20 @@ pub fn read(
     Ok(KeyState { refused, ..found })
 }
 
-fn read_once(
-    nodes: &mut Nodes,
-    key: &Key,
-    reading: Reading<'_>,
-    limit: BootTime,
-    interrupt: &mut dyn Interrupt,
-) -> Result<KeyState, Fault> {
-    let (mut found, mut faults) = (Vec::new(), Vec::new());
-    for answer in nodes.ask(Inspect { key, reading }, limit, interrupt)?.into_iter().flatten() {
+fn of_majority(answers: Answers<KeyState>) -> Result<KeyState, Fault> {
+    let (nodes, mut found, mut faults) = (answers.len(), Vec::new(), Vec::new());
+    for answer in answers.into_iter().flatten() {
         match answer {
             Ok(answer) => found.push(answer.reply),
             Err(fault) => faults.push(fault),
         }
     }
-    let majority = Votes::majority(nodes.count());
-    if faults.len() > nodes.count() - majority {
+    let majority = Votes::majority(nodes);
+    if faults.len() > nodes - majority {
         let fact = format!("too few nodes answer, {majority} needed");
-        return Err(fault_of(&fact, nodes.count(), faults));
+        return Err(fault_of(&fact, nodes, faults));
     }
-    Ok(merged(&found, nodes.count()))
+    Ok(merged(&found, nodes))
 }
 
 /// What those of the `nodes` that have answered know together.

@@ -56,9 +56,9 @@ mod several;
 mod three_answers;
 
 pub use acquire::Acquisition;
-pub use inspect::{inspect, read};
+pub use inspect::{inspect, read_each};
 pub use intervene::{Asked, Forced, ask_to_stop, force};
-pub use listing::list;
+pub use listing::{Search, used};
 pub use options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 pub use release::{Released, release};
 pub use renewer::{LeaseEvent, NewOwner, OnExtended, Renewer, RenewerFds};

@@ -1,5 +1,6 @@
 //! One request to one node: where the node redirects it, and what the answer means.
 
+use super::address::Endpoint;
 use super::cluster::Redirection;
 use super::connection::{Access, Connection, Outgoing, RawAnswer, Timeouts};
 use super::error_reply;
@@ -9,12 +10,18 @@ use super::rights::explain;
 use crate::clock::BootTime;
 use crate::lease::SideKey;
 use redis::Value;
+use std::time::Duration;
+
+/// After this time, a silent node gets a whole timeout again: it may be back, but slower than the others.
+const SKIP_FOR: Duration = Duration::from_secs(5);
 
 pub(super) struct Node {
     pub(super) connection: Connection,
     pub(super) names: KeyNames,
     /// The fault and time of the last unanswered request. Any reply clears it.
     pub(super) silence: Option<(Fault, BootTime)>,
+    /// For requests in bulk: further connections, to the masters of its cluster.
+    pub(super) masters: Vec<(Endpoint, Self)>,
 }
 
 /// An answer of one node.
@@ -27,12 +34,22 @@ pub struct Answer<T> {
 
 impl Node {
     pub(super) fn new(access: Access, timeouts: Timeouts) -> Self {
-        Self { connection: Connection::new(access, timeouts), names: KeyNames::default(), silence: None }
+        Self {
+            connection: Connection::new(access, timeouts),
+            names: KeyNames::default(),
+            silence: None,
+            masters: Vec::new(),
+        }
     }
 
     /// The same node with a further connection.
     pub(super) fn duplicate(&self) -> Self {
-        Self { connection: self.connection.duplicate(), names: self.names.clone(), silence: None }
+        Self {
+            connection: self.connection.duplicate(),
+            names: self.names.clone(),
+            silence: None,
+            masters: Vec::new(),
+        }
     }
 
     pub(super) fn ask<R: Request>(&mut self, request: &R, index: usize, round: u32, limit: BootTime) {
@@ -61,9 +78,42 @@ impl Node {
             Some(Redirection::Names) if !self.names.in_cluster => {}
             _ => return false,
         }
-        self.names.in_cluster = true;
-        self.connection.location.in_cluster = Some(true);
+        self.enter_cluster();
         true
+    }
+
+    /// Notes that the node belongs to a cluster. Returns whether that is news.
+    pub(super) fn enter_cluster(&mut self) -> bool {
+        self.connection.location.in_cluster = Some(true);
+        !std::mem::replace(&mut self.names.in_cluster, true)
+    }
+
+    pub(super) fn recent_silence(&self) -> Option<Fault> {
+        self.silence
+            .as_ref()
+            .filter(|(_, at)| BootTime::now() < *at + SKIP_FOR)
+            .map(|(fault, _)| fault.clone())
+    }
+
+    /// The answer to `request`, which was asked in `round`, if it has come. Never waits.
+    pub(super) fn answer<R: Request>(
+        &mut self,
+        request: &R,
+        round: u32,
+    ) -> Option<Result<Answer<R::Reply>, Fault>> {
+        loop {
+            let received = self.connection.advance(BootTime::now())?;
+            self.silence.take_if(|_| received.is_ok());
+            if !matches!(&received, Ok(answer) if answer.round != round) {
+                return Some(self.read(request, received));
+            }
+        }
+    }
+
+    /// Adds the node's name and a hint.
+    pub(super) fn explain(&self, request: &impl Request, fault: Fault) -> Fault {
+        let (key, commands) = request.needs();
+        explain(&self.connection, fault, key, commands)
     }
 
     /// Parses the reply, or returns a fault with the node's name and a hint.
@@ -91,8 +141,7 @@ impl Node {
             },
             Err(fault) => (fault, false),
         };
-        let (key, commands) = request.needs();
-        let fault = explain(&self.connection, fault, key, commands);
+        let fault = self.explain(request, fault);
         if must_close {
             // Another server may be the master by now: the next request looks the name up again, or asks the Sentinels.
             self.connection.close();

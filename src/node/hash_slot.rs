@@ -11,19 +11,40 @@ pub fn side_key_in_cluster(key: &Key, side_key: SideKey) -> Vec<u8> {
     if hash_slot(&name) == wanted {
         return name;
     }
-    // The checksum of `job:wake:12` continues that of `job:wake:1`, which saves most of the work.
-    let start = checksum(checksum(0, &name), b":");
-    let mut sums = Vec::new();
+    let number = first_number(checksum(checksum(0, &name), b":"), wanted);
+    [&name, format!(":{number}").as_bytes()].concat()
+}
+
+/// The first number whose digits lead from the checksum `start` into the slot `wanted`. A listing needs thousands of
+/// these, so the last two digits are not searched but computed.
+fn first_number(start: u16, wanted: u16) -> usize {
+    let digit = |number: usize| [b"0123456789"[number % 10]];
+    let of_small = |number| {
+        checksum(if number < 10 { start } else { checksum(start, &digit(number / 10)) }, &digit(number))
+    };
+    if let Some(number) = (0..100).find(|number| of_small(*number) % SLOTS == wanted) {
+        return number;
+    }
+    // Two bytes are XORed into the checksum, which is then shifted 16 times. Four checksums give the slot.
+    let unshift = |sum: u16, _| if sum & 1 == 0 { sum >> 1 } else { (sum ^ POLYNOMIAL) >> 1 | 0x8000 };
+    let goals = [0, 1, 2, 3].map(|high| (0..16).fold(wanted + high * SLOTS, unshift));
+    // The checksum of `job:wake:12` continues that of `job:wake:1`.
+    let mut sums = vec![start];
     loop {
-        let number = sums.len();
-        let before = if number < 10 { start } else { sums[number / 10] };
-        let sum = checksum(before, &[b"0123456789"[number % 10]]);
-        if sum % SLOTS == wanted {
-            return [&name, format!(":{number}").as_bytes()].concat();
+        let hundreds = sums.len();
+        let sum = checksum(sums[hundreds / 10], &digit(hundreds));
+        let rest = |goal: &u16| match (sum ^ goal).to_be_bytes() {
+            [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(usize::from((tens - b'0') * 10 + (ones - b'0'))),
+            _ => None,
+        };
+        if let Some(rest) = goals.iter().filter_map(rest).min() {
+            return hundreds * 100 + rest;
         }
         sums.push(sum);
     }
 }
+
+const POLYNOMIAL: u16 = 0x1021;
 
 const SLOTS: u16 = 16384;
 
@@ -38,7 +59,7 @@ fn hash_slot(key: &[u8]) -> u16 {
 
 /// CRC-16/XMODEM, continued from the checksum of the bytes before.
 fn checksum(before: u16, bytes: &[u8]) -> u16 {
-    let shift = |sum: u16, _| sum << 1 ^ if sum & 0x8000 == 0 { 0 } else { 0x1021 };
+    let shift = |sum: u16, _| sum << 1 ^ if sum & 0x8000 == 0 { 0 } else { POLYNOMIAL };
     bytes.iter().fold(before, |sum, byte| (0..8).fold(sum ^ u16::from(*byte) << 8, shift))
 }
 
@@ -46,6 +67,17 @@ fn checksum(before: u16, bytes: &[u8]) -> u16 {
 mod tests {
     use super::{hash_slot, side_key_in_cluster};
     use crate::lease::{Key, SideKey};
+
+    /// Releases have stored their records under these names.
+    #[test]
+    fn the_number_is_the_first_that_fits() {
+        for lock in 0..40 {
+            let key = Key::new(format!("job-{lock}").into_bytes()).unwrap();
+            let mut names = (0..u32::MAX).map(|number| format!("job-{lock}:last:{number}").into_bytes());
+            let first = names.find(|name| hash_slot(name) == hash_slot(key.as_bytes()));
+            assert_eq!(Some(side_key_in_cluster(&key, SideKey::Last)), first);
+        }
+    }
 
     #[test]
     fn a_slot_is_the_one_that_redis_gives() {

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `sentinel`, `topology` | finds a master and its replicas; finds the servers of a cluster |
 //! | `nodes` | one request to all nodes, and their answers |
+//! | `bulk` | many requests to all nodes, in few round trips |
 //! | `exchange` | one request to one node, and what its answer means |
 //! | `requests`, `scripts/` | the requests, and how each reply is read |
 //! | `rights` | hints after a refusal, and the command that grants missing rights |
@@ -17,10 +18,11 @@
 //!
 //! The `redis` crate packs commands and parses replies; the sockets are ours. The crate's own connection has a timeout
 //! for each system call, but none for a whole reply: a server that sends single bytes now and then, or announces a huge
-//! reply, would block us for ever. Here only `nodes` waits for replies, each step has a deadline, and a signal or the
+//! reply, would block us for ever. Here only `nodes` and `bulk` wait for replies, each step has a deadline, and a signal or the
 //! end of the job can interrupt the wait.
 
 mod address;
+mod bulk;
 mod cluster;
 mod connection;
 mod error_reply;
@@ -36,6 +38,7 @@ mod sentinel;
 mod topology;
 
 pub use address::{Address, AddressError, Credentials, DEFAULT_PORT, Endpoint};
+pub use bulk::Server;
 pub use cluster::Cluster;
 pub use connection::{Access, Effect, OwnCertificate, Reload, Timeouts, Tls};
 pub use exchange::Answer;
@@ -44,10 +47,10 @@ pub use hash_slot::side_key_in_cluster;
 pub use interrupt::{Interrupt, Interrupted, Never, pause, pause_for};
 pub use nodes::{Answers, Nodes, Round};
 pub use requests::{
-    Acquire, AwaitRelease, Begin, Beginning, Busy, Expires, Extend, Facts, FinishedTick, Found, Grant,
+    Acquire, AwaitRelease, BATCH, Begin, Beginning, Busy, Expires, Extend, Facts, FinishedTick, Found, Grant,
     HandOver, INFO, Inspect, KeyNames, KeyState, MEMBERS, NEEDED, Ownership, Question, Reading, Release,
-    Repair, Repaired, Request, RunRecords, Scan, Woken, YesNoRequest, delete_lock, erase, pass_on, put_back,
-    request_stop, run_alone,
+    Repair, Repaired, Request, RunRecords, SCAN_PAGE, Scan, Trace, Woken, YesNoRequest, delete_lock, erase,
+    pass_on, put_back, request_stop, run_alone,
 };
 pub use sentinel::Sentinels;
-pub use topology::{TRY_WAIT, cluster_of};
+pub use topology::{TRY_WAIT, cluster_of, without_scan};

@@ -1,4 +1,4 @@
-//! The nodes of a lock, and the only place that waits for them.
+//! The nodes of a lock, and, with `bulk`, the only place that waits for them.
 //!
 //! A *round* is one request to every node. [`Nodes::begin`] sends it and never waits. [`Nodes::finish`] waits for the
 //! answers of all nodes in one poll(2), until they are enough for the caller.
@@ -24,16 +24,13 @@ const LINGER: Duration = Duration::from_millis(50);
 /// Timeout of `CLUSTER NODES` in [`Nodes::merge_clusters`].
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// After this time, a silent node gets a whole timeout again: it may be back, but slower than the others.
-const SKIP_FOR: Duration = Duration::from_secs(5);
-
 /// The nodes of a lock, each with a connection that is made when first needed.
 pub struct Nodes {
-    nodes: Vec<Node>,
+    pub(super) nodes: Vec<Node>,
     /// The number of the last round.
-    round: u32,
+    pub(super) round: u32,
     /// Whether [`Self::merge_clusters`] was called.
-    merged: bool,
+    pub(super) merged: bool,
 }
 
 /// A request that was sent, and the answers so far.
@@ -239,8 +236,7 @@ impl Nodes {
         interrupt: &mut dyn Interrupt,
         enough: impl Fn(&Answers<R::Reply>) -> bool,
     ) -> Result<(), Interrupted> {
-        let recent = |node: &Node| node.silence.clone().filter(|(_, at)| BootTime::now() < *at + SKIP_FOR);
-        let silences: Vec<_> = self.nodes.iter().map(recent).collect();
+        let silences: Vec<_> = self.nodes.iter().map(Node::recent_silence).collect();
         let others_replied = |answers: &Answers<R::Reply>| {
             most_replied(answers)
                 && answers
@@ -251,7 +247,7 @@ impl Nodes {
         self.finish(round, BootTime::NEVER, interrupt, |answers| enough(answers) || others_replied(answers))?;
         if others_replied(&round.answers) {
             for (answer, silence) in round.answers.iter_mut().zip(silences).filter(|(it, _)| it.is_none()) {
-                *answer = silence.map(|(fault, _)| Err(Fault { maybe_done: true, ..fault }));
+                *answer = silence.map(|fault| Err(Fault { maybe_done: true, ..fault }));
             }
         }
         Ok(())

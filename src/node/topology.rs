@@ -1,4 +1,4 @@
-//! Whether a node is a cluster, and whether our user can wait for its replicas.
+//! Whether a node is a cluster, and what it lets us ask about itself.
 
 use super::cluster::Cluster;
 use super::fault::{Denied, Fault, FaultKind};
@@ -48,4 +48,27 @@ pub fn cluster_of(
         Ok(true) => Err(fault),
         Ok(false) | Err(_) => Ok(None),
     }
+}
+
+/// A scan of hardly any keys.
+const TRY_SCAN: Question<()> = Question { command: &["scan"], words: &["0", "COUNT", "1"], read: |_| Ok(()) };
+
+const PING: Question<()> = Question { command: &["ping"], words: &[], read: |_| Ok(()) };
+
+/// Returns `fault`, with which a SCAN has failed; or the true reason, if the server has no such command. Some proxies
+/// say so by hanging up.
+pub fn without_scan(nodes: &mut Nodes, index: usize, fault: Fault, interrupt: &mut dyn Interrupt) -> Fault {
+    let mut fails = |question| match nodes.ask_one(index, question, BootTime::NEVER, interrupt) {
+        Ok(answer) => answer.is_err_and(|fault| fault.kind == FaultKind::NoAnswer),
+        Err(_) => true,
+    };
+    let has_hung_up =
+        fault.kind == FaultKind::NoAnswer && fault.maybe_done && !fault.text.starts_with("timed out");
+    if fault.kind == FaultKind::Denied(Denied::NotOffered)
+        || has_hung_up && !fails(PING) && fails(TRY_SCAN) && !fails(PING)
+    {
+        let lacking = Fault::new(FaultKind::Denied(Denied::NotOffered), "to list its keys: it has no SCAN");
+        return Fault { node: fault.node, ..lacking.with_hint("name the locks in full, without a pattern") };
+    }
+    fault
 }

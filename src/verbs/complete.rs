@@ -3,7 +3,8 @@
 use crate::child::signal_name;
 use crate::cli::{self, ServerArgs};
 use crate::config;
-use crate::lock::list;
+use crate::lease::Pattern;
+use crate::lock::Search;
 use clap::{Arg, Command, ValueHint};
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use std::fmt::Write;
@@ -86,7 +87,7 @@ fn values(option: &Arg, current: &str) -> String {
     option.get_possible_values().iter().fold(String::new(), |list, value| list + value.get_name() + "\n")
 }
 
-/// Lists the locks with this prefix; `None` if Redis is unreachable or slow. Omits names with shell metacharacters,
+/// Lists the locks with this prefix that are found in time; `None` if Redis is unreachable. Omits names with shell metacharacters,
 /// because bash would execute a command embedded in one.
 fn locks(beginning: &str) -> Option<String> {
     let is_plain =
@@ -97,8 +98,10 @@ fn locks(beginning: &str) -> Option<String> {
     let (mut nodes, _) = config::nodes(&ServerArgs::default()).ok()?;
     let mut timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC).ok()?;
     timer.set(Expiration::OneShot(QUICK.into()), TimerSetTimeFlags::empty()).ok()?;
-    let found = list(&mut nodes, format!("{beginning}*").as_bytes(), &mut timer).ok()?;
-    let names = found.iter().filter_map(|key| std::str::from_utf8(key.as_bytes()).ok());
+    let patterns = [Pattern::new(format!("{beginning}*").as_bytes())];
+    let mut search = Search::begin(&mut nodes, &patterns, &mut timer).ok()?;
+    while search.step(&mut nodes, &mut timer) == Ok(true) && search.check(&mut nodes, &mut timer).is_ok() {}
+    let names = search.locks.iter().filter_map(|key| std::str::from_utf8(key.as_bytes()).ok());
     Some(names.filter(|name| is_plain(name)).fold(String::new(), |list, name| list + name + "\n"))
 }
 

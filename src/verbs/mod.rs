@@ -1,4 +1,5 @@
-//! The subcommands, one module each. They share `names` (lock names and patterns), `slots`, `client` and `stdout`.
+//! The subcommands, one module each. They share `names` (lock names and patterns), `search`, `slots`,
+//! `client` and `stdout`.
 
 mod acquire;
 mod check;
@@ -7,6 +8,7 @@ mod complete;
 mod manual;
 mod names;
 mod release;
+mod search;
 mod slots;
 mod status;
 mod stdout;

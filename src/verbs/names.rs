@@ -1,13 +1,14 @@
 //! The names of locks that a verb takes: exact ones, and patterns that are looked up in Redis.
 
 use super::client::Client;
-use super::slots::{self, Trust};
+use super::search::list;
+use super::slots::with_all_slots;
 use crate::clock::BootTime;
 use crate::escape::shell_word;
 use crate::exit_status::UserError;
-use crate::lease::{Key, hash};
-use crate::lock::{list, retrying};
-use crate::node::{Denied, Fault, FaultKind, Interrupt, Nodes};
+use crate::lease::{Key, Pattern, hash};
+use crate::lock::retrying;
+use crate::node::{Fault, Interrupt, Nodes};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -72,28 +73,14 @@ fn find_once<'a>(
     names: &'a Names,
     signals: &mut dyn Interrupt,
 ) -> Result<Found<'a>, Fault> {
-    let (mut keys, mut unmatched) = (names.keys.clone(), None);
-    for pattern in &names.patterns {
-        match list(nodes, pattern, signals)? {
-            found if found.is_empty() => unmatched = Some(pattern.as_slice()),
-            found => keys.extend(found),
-        }
-    }
-    if names.may_be_several() {
-        // If this user lacks the right to SCAN, `slots::count` still probes the first slots.
-        let mut slots = match list(nodes, b"*:slot:*", signals) {
-            Err(fault) if matches!(fault.kind, FaultKind::Denied(Denied::Command | Denied::NotOffered)) => {
-                BTreeSet::new()
-            }
-            listed => listed?,
-        };
-        slots.retain(|slot| keys.contains(&slot.without_slot()));
-        keys.extend(slots);
-        // Read the slot count from every slot, since some records may have been written before `--slots` was changed.
-        for key in &keys.clone() {
-            let count = slots::count(nodes, key, Trust::FirstRunFound, BootTime::NEVER, signals)?;
-            keys.extend((1..=count).map(|number| key.without_slot().slot(number)));
-        }
-    }
+    let patterns: Vec<_> = names.patterns.iter().map(|text| Pattern::new(text)).collect();
+    let listed = list(nodes, &patterns, signals)?;
+    let matches_none = |pattern: &Pattern| !listed.iter().any(|key| pattern.matches(key));
+    let unmatched = patterns.iter().rposition(matches_none).map(|at| names.patterns[at].as_slice());
+    let keys = if names.may_be_several() {
+        with_all_slots(nodes, &names.keys, listed, signals)?
+    } else {
+        names.keys.clone()
+    };
     Ok((keys.into_iter().collect(), unmatched))
 }

@@ -1,61 +1,165 @@
 //! How many slots a lock has. Only its runs know: each records its `--slots` in the slot that it holds.
 
 use super::client::Client;
+use super::search::list;
 use crate::clock::BootTime;
 use crate::config::MOST_SLOTS;
-use crate::lease::{Key, Occupant, SideKey};
-use crate::lock::inspect;
-use crate::node::{Denied, Fault, FaultKind, Interrupt, Nodes};
-use std::time::Duration;
+use crate::lease::{Holder, Key, Occupant, Pattern, SideKey};
+use crate::lock::{read_each, used};
+use crate::node::{BATCH, Denied, Fault, FaultKind, Interrupt, KeyState, Nodes, Reading};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 
 /// How many slots to probe: a run starts at a random one.
 const LIKELY_SLOTS: u32 = 10;
 
-/// Whose count to trust.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trust {
-    /// Usually takes one request, but the count may predate a change of `--slots`.
-    FirstRunFound,
-    NewestRun,
+/// For more locks than this, a SCAN costs less than probing all the slots that they may have.
+const MOST_PROBED: usize = 100;
+
+const LAST_RUN: Reading<'static> = Reading { side_keys: &[SideKey::Last], all_runs: false };
+
+/// What one slot tells of its lock.
+#[derive(Clone, Copy, Default)]
+struct Told {
+    is_held: bool,
+    /// When its present or last run began, and the `--slots` of that run. Older releases record none.
+    run: Option<(Option<SystemTime>, Option<u32>)>,
+}
+
+impl Told {
+    fn by(found: &KeyState) -> Self {
+        let job = if let Occupant::Run(holder) = &found.busy.occupant { Some(holder) } else { None };
+        let runs = job.into_iter().chain(found.last.as_ref().map(|last| &last.holder));
+        let run = runs.min_by_key(|run| run.slots.is_none()).map(|run: &Holder| (run.since(), run.slots));
+        Self { is_held: found.busy.occupant.holder().is_some(), run }
+    }
+
+    fn slots(self) -> Option<u32> {
+        self.run?.1
+    }
+}
+
+/// What each of `keys` tells. A slot that is denied to this user tells nothing.
+fn read(
+    nodes: &mut Nodes,
+    keys: &[Key],
+    limit: BootTime,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Vec<Result<Told, Fault>>, Fault> {
+    let told = |found: Result<KeyState, Fault>| match found {
+        Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) => Ok(Told::default()),
+        found => found.map(|found| Told::by(&found)),
+    };
+    let mut all = Vec::new();
+    for batch in keys.chunks(BATCH) {
+        all.extend(read_each(nodes, batch, LAST_RUN, limit, interrupt)?.into_iter().map(told));
+    }
+    Ok(all)
 }
 
 /// The number of slots, if `key` is the first of several. It only serves a hint, so it gets half a second in all.
 pub(super) fn first_of_slots(client: &mut Client, key: &Key) -> Option<u32> {
     let limit = BootTime::now() + Duration::from_millis(500);
-    let count = || count(&mut client.nodes, key, Trust::NewestRun, limit, &mut client.signals).ok();
-    (*key == key.without_slot()).then(count)?.filter(|count| *count > 1)
+    let counts = || counts(&mut client.nodes, std::slice::from_ref(key), limit, &mut client.signals).ok();
+    (*key == key.without_slot()).then(counts)??.pop().filter(|count| *count > 1)
 }
 
-/// The number of slots of the lock that `key` belongs to. Slots that were found held are always included.
-pub(super) fn count(
+/// How many slots each of the locks has now: as many as its newest run says, and at least those that are held.
+pub(super) fn counts(
     nodes: &mut Nodes,
-    key: &Key,
-    trust: Trust,
+    locks: &[Key],
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
-) -> Result<u32, Fault> {
-    let (mut newest, mut last_held, mut last_used, mut to_probe) = (None, 1, 1, LIKELY_SLOTS);
-    for number in 1..=MOST_SLOTS {
-        let slot = if number == 1 { key.clone() } else { key.without_slot().slot(number) };
-        let found = match inspect(nodes, &slot, &[SideKey::Last], limit, interrupt) {
-            Err(fault) if fault.kind == FaultKind::Interrupted => return Err(fault),
-            // Further slots may be denied to this user, or lie on a server of a cluster that is down.
-            Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) || newest.is_some() => break,
-            found => found?,
-        };
-        if found.busy.occupant.holder().is_some() {
-            last_held = number;
+) -> Result<Vec<u32>, Fault> {
+    let mut known: Vec<Vec<Told>> = vec![Vec::new(); locks.len()];
+    loop {
+        let (mut owners, mut slots) = (Vec::new(), Vec::new());
+        for (at, told) in known.iter().enumerate() {
+            let wanted = told.iter().filter_map(|one| one.slots()).fold(LIKELY_SLOTS, u32::max);
+            for number in (1..=wanted.min(MOST_SLOTS)).skip(told.len()) {
+                owners.push(at);
+                slots.push(locks[at].slot(number));
+            }
         }
-        let job = if let Occupant::Run(holder) = found.busy.occupant { Some(holder) } else { None };
-        let runs = job.into_iter().chain(found.last.map(|last| last.holder));
-        if let Some(run) = runs.min_by_key(|run| run.slots.is_none()) {
-            (last_used, to_probe) = (number, to_probe.max(run.slots.unwrap_or(1)));
-            newest = newest.max(Some((run.since(), run.slots.or((number == 1).then_some(1)))));
+        if slots.is_empty() {
+            return Ok(known.iter().map(|told| count(told)).collect());
         }
-        if number == to_probe || newest.is_some() && trust == Trust::FirstRunFound {
-            break;
+        for (at, told) in owners.into_iter().zip(read(nodes, &slots, limit, interrupt)?) {
+            // A further slot may lie on a server of a cluster that is down.
+            let has_run = known[at].iter().any(|one| one.run.is_some());
+            known[at].push(if has_run { told.unwrap_or_default() } else { told? });
         }
     }
-    // Older releases use further slots without recording a count.
-    Ok(newest.and_then(|(_, count)| count).unwrap_or(last_used).clamp(last_held, MOST_SLOTS))
+}
+
+/// `slots` begins with the first.
+fn count(slots: &[Told]) -> u32 {
+    let last =
+        |is: fn(&Told) -> bool| (1..).zip(slots).filter(|(_, slot)| is(slot)).last().map_or(1, |(at, _)| at);
+    let run = |(number, slot): (u32, &Told)| {
+        slot.run.map(|(since, count)| (since, count.or((number == 1).then_some(1))))
+    };
+    let newest = (1..).zip(slots).filter_map(run).max().and_then(|(_, count)| count);
+    newest.unwrap_or_else(|| last(|slot| slot.run.is_some())).clamp(last(|slot| slot.is_held), MOST_SLOTS)
+}
+
+/// The `exact` and the `listed` keys, and every slot in which a job of their locks may start. A search has already shown
+/// the used slots of the `listed` ones.
+pub(super) fn with_all_slots(
+    nodes: &mut Nodes,
+    exact: &BTreeSet<Key>,
+    listed: BTreeSet<Key>,
+    interrupt: &mut dyn Interrupt,
+) -> Result<BTreeSet<Key>, Fault> {
+    let mut told = BTreeMap::new();
+    let mut learn = |nodes: &mut Nodes, keys: Vec<Key>, interrupt: &mut dyn Interrupt| {
+        let found =
+            read(nodes, &keys, BootTime::NEVER, interrupt)?.into_iter().collect::<Result<Vec<_>, _>>()?;
+        told.extend(keys.into_iter().zip(found.iter().copied()));
+        Ok::<_, Fault>(found)
+    };
+    let of_exact = learn(nodes, exact.iter().cloned().collect(), interrupt)?;
+    let mut further = further_slots(nodes, exact.iter().zip(of_exact), interrupt)?;
+    further.extend(listed);
+    learn(nodes, further.difference(exact).cloned().collect(), interrupt)?;
+    // Each slot's count matters, since some records may have been written before `--slots` was changed.
+    let mut counts = BTreeMap::new();
+    for (key, told) in &told {
+        let count = counts.entry(key.without_slot()).or_insert(0);
+        *count = told.slots().unwrap_or(0).clamp(*count, MOST_SLOTS);
+    }
+    let slots = counts.iter().flat_map(|(lock, count)| (1..=*count).map(|number| lock.slot(number)));
+    Ok(slots.chain(told.into_keys()).collect())
+}
+
+/// The further slots that have been used of these locks, whose first slots have `told` this.
+fn further_slots<'a>(
+    nodes: &mut Nodes,
+    told: impl Iterator<Item = (&'a Key, Told)>,
+    interrupt: &mut dyn Interrupt,
+) -> Result<BTreeSet<Key>, Fault> {
+    let slots = |lock: &Key, last| (2..=last).map(|number| lock.slot(number)).collect::<Vec<_>>();
+    let firsts = told.filter(|(key, _)| **key == key.without_slot());
+    // A run without a count had no slots, or was of an older release. The next few slots show which.
+    let (plain, open): (Vec<_>, Vec<_>) = firsts.partition(|(_, told)| matches!(told.run, Some((_, None))));
+    let next_few = plain.iter().flat_map(|(lock, _)| slots(lock, LIKELY_SLOTS)).collect();
+    let mut open: BTreeSet<Key> = open.into_iter().map(|(lock, _)| lock.clone()).collect();
+    open.extend(used(nodes, next_few, interrupt)?.iter().map(Key::without_slot));
+    if open.len() > MOST_PROBED {
+        match list(nodes, &[Pattern::new(b"*:slot:*")], interrupt) {
+            Err(fault) if matches!(fault.kind, FaultKind::Denied(Denied::Command | Denied::NotOffered)) => {}
+            listed => {
+                return Ok(listed?.into_iter().filter(|slot| open.contains(&slot.without_slot())).collect());
+            }
+        }
+    }
+    let mut found = BTreeSet::new();
+    for locks in Vec::from_iter(open).chunks(5) {
+        found.extend(used(
+            nodes,
+            locks.iter().flat_map(|lock| slots(lock, MOST_SLOTS)).collect(),
+            interrupt,
+        )?);
+    }
+    Ok(found)
 }

@@ -2,6 +2,8 @@
 
 /// Acquiring a free lock.
 mod acquire;
+/// Many locks, or many other keys.
+mod bulk;
 /// The ticks of `--schedule`, in simulated time.
 mod computed_ticks;
 /// Mutual exclusion under load.

@@ -9,6 +9,8 @@ pub(crate) mod container;
 pub(crate) mod dns;
 pub(crate) mod downloads;
 pub(crate) mod fake;
+#[allow(dead_code)] // Not used by the trials and chaos programs.
+pub(crate) mod far;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod flavour;
 pub(crate) mod freezer;

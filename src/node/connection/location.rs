@@ -101,15 +101,24 @@ impl Location {
         }
     }
 
-    /// Follows a cluster redirection. An empty host means the host of the current server.
+    /// The server that a cluster names. An empty host means the host of the current server.
+    pub(in crate::node) fn beside(&self, host: &str, port: u16) -> Endpoint {
+        match self.endpoint() {
+            Endpoint::Tcp(here, _) if matches!(host, "" | "?") => Endpoint::Tcp(here.clone(), port),
+            _ => Endpoint::Tcp(host.to_owned(), port),
+        }
+    }
+
+    /// Follows a cluster redirection.
     pub(in crate::node) fn go_to(&mut self, host: &str, port: u16, asking: bool) {
-        let host = match self.endpoint() {
-            Endpoint::Tcp(here, _) if matches!(host, "" | "?") => here.clone(),
-            _ => host.to_owned(),
-        };
+        let endpoint = self.beside(host, port);
         self.go_back();
         self.lookup = None;
-        self.moved = Some((Endpoint::Tcp(host, port), asking));
+        self.moved = Some((endpoint, asking));
+    }
+
+    pub(in crate::node) fn is_sent_to(&self, server: &Endpoint) -> bool {
+        self.moved.as_ref().is_some_and(|(endpoint, _)| endpoint == server)
     }
 
     /// After a server has not answered: the next connection goes to another one of its cluster.

@@ -92,6 +92,8 @@ pub(super) struct Connection {
     given_up: Vec<Stream>,
     /// When the present step began, and when it times out.
     step: (BootTime, BootTime),
+    /// The [`Outgoing::limit`] of the last request.
+    limit: BootTime,
 }
 
 enum State {
@@ -118,6 +120,7 @@ impl Connection {
             unsent: Vec::new(),
             given_up: Vec::new(),
             step: (BootTime::NEVER, BootTime::NEVER),
+            limit: BootTime::NEVER,
         }
     }
 
@@ -178,6 +181,7 @@ impl Connection {
                 Endpoint::Master(_) => State::Naming,
             };
         }
+        self.limit = outgoing.limit;
         self.unsent.extend(self.outgoing.replace(outgoing).filter(|earlier| earlier.effect == Effect::Frees));
         self.connect(now);
         self.send(now);
@@ -253,6 +257,11 @@ impl Connection {
             self.send(now);
             let answer = match self.receive() {
                 Ok(Received::Step) => None,
+                Ok(Received::Part) => {
+                    // Each command has its own timeout: a slow line needs a while for hundreds.
+                    self.step = (now, self.limit.min(now + self.timeouts.command));
+                    None
+                }
                 Ok(Received::RawAnswer(answer)) => Some(answer),
                 Ok(Received::Cluster(reply)) => {
                     self.location.update_cluster(&reply, now);

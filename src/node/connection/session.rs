@@ -66,6 +66,8 @@ pub(super) enum Received {
     Nothing,
     /// An intermediate reply, such as that to `AUTH`. The caller should continue.
     Step,
+    /// The reply to one of the several commands of a request.
+    Part,
     /// The reply to [`Pending::Cluster`]. The answer to the request is in [`Session::unconfirmed`].
     Cluster(Value),
     /// [`Session::acks`] is new.
@@ -143,7 +145,7 @@ impl Session {
             }
         };
         let is_error = matches!(reply, Value::ServerError(_));
-        let Some(reply) = self.whole(reply) else { return Ok(Received::Step) };
+        let Some(reply) = self.whole(reply) else { return Ok(Received::Part) };
         match (self.pending.pop_front(), reply) {
             (Some(Pending::Listen), Value::ServerError(error)) if !is_full(&error) => self.listens = false,
             (Some(Pending::Login | Pending::Listen), Value::ServerError(error)) => {

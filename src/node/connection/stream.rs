@@ -10,8 +10,8 @@ use socket2::Socket;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 
-/// Maximum size of a reply, in bytes. The largest expected one is a `SCAN` page of about a thousand keys.
-const LONGEST_REPLY: usize = 2 * 1024 * 1024;
+/// Maximum size of a reply, in bytes. The largest expected one is a `SCAN` page of some thousand keys.
+const LONGEST_REPLY: usize = 8 * 1024 * 1024;
 
 /// The first byte with which a server that wants TLS answers a plain request.
 const TLS_ALERT: u8 = 0x15;

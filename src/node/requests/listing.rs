@@ -12,6 +12,12 @@ const TELLING: [SideKey; 4] = [SideKey::Last, SideKey::Tick, SideKey::Runs, Side
 /// Matches their suffixes, and little else.
 const SUFFIXES: &[u8] = b":[ltrf][aiue][scn][tksc]*";
 
+/// How many keys one SCAN looks at: a million take fewer than 200 calls, of a few milliseconds each.
+pub const SCAN_PAGE: usize = 6000;
+
+/// How many plain commands go out in one round trip.
+const SMALL_BATCH: usize = 15_000;
+
 /// A key that is named like a side key. It may be another application's.
 #[derive(Debug)]
 pub struct Found {
@@ -23,7 +29,7 @@ pub struct Found {
 pub struct Scan<'a> {
     /// The cursor from the previous reply; 0 at first.
     pub cursor: u64,
-    pub pattern: &'a Pattern,
+    pub patterns: &'a [Pattern],
 }
 
 impl Request for Scan<'_> {
@@ -31,15 +37,19 @@ impl Request for Scan<'_> {
     type Reply = (u64, Vec<Found>);
 
     fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
-        let pattern = [&self.pattern.for_redis(), SUFFIXES].concat();
-        redis::cmd("SCAN").arg(self.cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(1000).take()
+        let pattern = [&Pattern::covering(self.patterns).for_redis(), SUFFIXES].concat();
+        redis::cmd("SCAN").arg(self.cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(SCAN_PAGE).take()
     }
 
     fn read(&self, reply: Value) -> Result<Self::Reply, Fault> {
         let (cursor, names): (u64, Vec<Vec<u8>>) = parse(reply)?;
         let found = |name: Vec<u8>| {
             let (lock, side_key) = TELLING.iter().find_map(|it| Some((Key::lock_of(&name, &[*it])?, *it)))?;
-            self.pattern.matches(&lock).then_some(Found { lock, side_key, name })
+            self.patterns.iter().any(|pattern| pattern.matches(&lock)).then_some(Found {
+                lock,
+                side_key,
+                name,
+            })
         };
         Ok((cursor, names.into_iter().filter_map(found).collect()))
     }
@@ -54,6 +64,7 @@ pub struct Beginning<'a>(pub &'a Found);
 
 impl Request for Beginning<'_> {
     type Reply = bool;
+    const BATCH: usize = SMALL_BATCH;
 
     fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
         redis::cmd("GETRANGE").arg(&self.0.name).arg(0).arg(31).take()
@@ -78,6 +89,7 @@ pub struct Expires<'a>(pub &'a Found);
 
 impl Request for Expires<'_> {
     type Reply = bool;
+    const BATCH: usize = SMALL_BATCH;
 
     fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
         redis::cmd("PTTL").arg(&self.0.name).take()
@@ -89,5 +101,29 @@ impl Request for Expires<'_> {
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
         (&self.0.lock, TO_INSPECT)
+    }
+}
+
+/// Whether a key of a slot exists: one of its side keys, or with `None` the slot itself.
+pub struct Trace<'a> {
+    pub key: &'a Key,
+    pub side_key: Option<SideKey>,
+}
+
+impl Request for Trace<'_> {
+    type Reply = bool;
+    const BATCH: usize = SMALL_BATCH;
+
+    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+        let name = self.side_key.map(|side_key| names.name(self.key, side_key));
+        redis::cmd("PTTL").arg(name.as_deref().unwrap_or(self.key.as_bytes())).take()
+    }
+
+    fn read(&self, reply: Value) -> Result<bool, Fault> {
+        Ok(parse::<i64>(reply)? != -2)
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, TO_INSPECT)
     }
 }

@@ -29,7 +29,7 @@ pub use hold::{Extend, HandOver, Ownership, Repair, Repaired};
 pub(in crate::node) use inspect::may_use;
 pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Reading};
 pub use intervene::{delete_lock, request_stop};
-pub use listing::{Beginning, Expires, Found, Scan};
+pub use listing::{Beginning, Expires, Found, SCAN_PAGE, Scan, Trace};
 pub use release::{FinishedTick, Release, RunRecords};
 pub use script::KeyNames;
 pub use wait::{AwaitRelease, Woken, pass_on, put_back};
@@ -40,8 +40,14 @@ use crate::lease::Key;
 use redis::{Cmd, FromRedisValue, Value};
 use std::time::Duration;
 
+/// How many scripts go out in one round trip of a request in bulk. They are one or two MB.
+pub const BATCH: usize = 500;
+
 pub trait Request {
     type Reply;
+
+    /// How many of these go out in one round trip.
+    const BATCH: usize = BATCH;
 
     /// Builds the command for the node at `index`.
     fn pack(&self, index: usize, names: &KeyNames) -> Cmd;
@@ -69,6 +75,38 @@ pub trait Request {
     /// Whether such a reply counts only when the replicas that may become the master have carried the request out too.
     fn must_be_replicated(&self, _: &Self::Reply) -> bool {
         false
+    }
+}
+
+impl<R: Request> Request for &R {
+    type Reply = R::Reply;
+
+    fn pack(&self, index: usize, names: &KeyNames) -> Cmd {
+        R::pack(self, index, names)
+    }
+
+    fn followed_by(&self, index: usize, names: &KeyNames) -> Option<Vec<Cmd>> {
+        R::followed_by(self, index, names)
+    }
+
+    fn read(&self, reply: Value) -> Result<R::Reply, Fault> {
+        R::read(self, reply)
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        R::needs(self)
+    }
+
+    fn extra(&self) -> Duration {
+        R::extra(self)
+    }
+
+    fn effect(&self) -> Effect {
+        R::effect(self)
+    }
+
+    fn must_be_replicated(&self, reply: &R::Reply) -> bool {
+        R::must_be_replicated(self, reply)
     }
 }
 

@@ -29,18 +29,21 @@ mod words;
 use super::stdout::write;
 use crate::cli::StatusArgs;
 use crate::config;
-use crate::exit_status::Ending;
+use crate::exit_status::{Ending, ExitStatus};
 use crate::lease::SideKey;
 use crate::messages;
-use crate::node::Fault;
+use crate::node::{Fault, Nodes};
 use crate::stderr::say;
 use anyhow::{Context, Result};
 use grid::Grid;
 use state::Lock;
 use std::io::ErrorKind;
 use view::{Form, View};
-use wanted::Wanted;
+use wanted::{Listed, Wanted};
 use watch::Watch;
+
+/// How many locks of a long listing are read and shown at a time, which bounds its memory.
+const PART: usize = 2000;
 
 pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     let (wanted, view) = (Wanted::new(args)?, View::new(args)?);
@@ -48,35 +51,71 @@ pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     let wanted = wanted.resolve(&mut nodes);
     let is_for_a_person = matches!(Form::new(args), Form::Terminal(_));
     let mut watch = args.watch.then(|| Watch::new(is_for_a_person)).transpose()?;
-    let (mut grid, mut is_first) = (Grid::default(), true);
+    let (listed, grid) = (Listed::default(), Grid::default());
+    let mut status = Status { args, wanted, view, nodes, default_url, listed, grid, has_warned: false };
     loop {
-        // The window may have a new size.
-        let form = Form::new(args);
-        let reading = view.reading(form, wanted.is_named() && args.keys.len() == 1);
-        let locks = match wanted.find(&mut nodes, reading) {
-            Ok(locks) => locks,
-            Err(fault) => return Ok(messages::gave_up(&fault, default_url)),
+        let shown = match status.show() {
+            Ok(shown) => shown,
+            Err(error) => return Ok(messages::gave_up(&error.downcast()?, default_url)),
         };
-        if let Some(fault) = view.needs().and_then(|side_key| refusal(&locks, side_key)) {
-            return Ok(messages::gave_up(fault, default_url));
+        if shown.is_unread || !watch.as_mut().is_some_and(Watch::goes_on) {
+            return Ok(shown.status.into());
         }
-        if std::mem::take(&mut is_first) {
-            warn(&locks, default_url);
+    }
+}
+
+struct Status<'a> {
+    args: &'a StatusArgs,
+    wanted: Wanted,
+    view: View,
+    nodes: Nodes,
+    default_url: bool,
+    listed: Listed,
+    grid: Grid,
+    has_warned: bool,
+}
+
+struct Shown {
+    status: ExitStatus,
+    /// The reader has closed the pipe.
+    is_unread: bool,
+}
+
+impl Status<'_> {
+    /// Reads the locks and shows them, once.
+    fn show(&mut self) -> Result<Shown> {
+        // The window may have a new size.
+        let (form, is_named) = (Form::new(self.args), self.wanted.is_named());
+        let reading = self.view.reading(form, is_named && self.args.keys.len() == 1);
+        let chosen = self.wanted.choose(&mut self.nodes, &mut self.listed)?;
+        let size = if self.view.has_parts(form) && !is_named { PART } else { usize::MAX };
+        let mut shown = Shown { status: ExitStatus::Success, is_unread: false };
+        for part in chosen.chunks(size).chain(chosen.is_empty().then_some(&[][..])) {
+            let locks = self.wanted.read(&mut self.nodes, part, reading)?;
+            if let Some(fault) = self.view.needs().and_then(|side_key| refusal(&locks, side_key)) {
+                return Err(fault.clone().into());
+            }
+            if !std::mem::replace(&mut self.has_warned, true) {
+                warn(&locks, self.default_url);
+            }
+            let (mut text, status) = self.view.show(&locks, is_named, form, &mut self.grid)?;
+            if status != ExitStatus::Success {
+                shown.status = status;
+            }
+            if let (true, Form::Terminal(screen)) = (self.args.watch, form) {
+                text = watch::frame(screen, &text);
+            }
+            match write(text.as_bytes()) {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => {
+                    return Ok(Shown { is_unread: true, ..shown });
+                }
+                written => written.context("cannot write to standard output")?,
+            }
+            if self.args.history {
+                view::tell_of_dropped_runs(&locks);
+            }
         }
-        let (mut text, status) = view.show(&locks, wanted.is_named(), form, &mut grid)?;
-        if let (Some(_), Form::Terminal(screen)) = (&watch, form) {
-            text = watch::frame(screen, &text);
-        }
-        match write(text.as_bytes()) {
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(status.into()),
-            written => written.context("cannot write to standard output")?,
-        }
-        if args.history {
-            view::tell_of_dropped_runs(&locks);
-        }
-        if !watch.as_mut().is_some_and(Watch::goes_on) {
-            return Ok(status.into());
-        }
+        Ok(shown)
     }
 }
 

@@ -70,6 +70,11 @@ impl View {
         Reading { side_keys, all_runs }
     }
 
+    /// Whether what it shows of a lock depends on no other, so that a long listing can be shown in parts.
+    pub(super) const fn has_parts(&self, form: Form) -> bool {
+        matches!((self, form), (Self::Locks | Self::Checks(_), Form::Lines | Form::Json))
+    }
+
     /// The side key without which this view has no answer.
     pub(super) const fn needs(&self) -> Option<SideKey> {
         match self {

@@ -5,13 +5,28 @@ use crate::cli::StatusArgs;
 use crate::clock::BootTime;
 use crate::config;
 use crate::exit_status::UserError;
-use crate::lease::Key;
-use crate::lock::{list, read};
-use crate::node::{Fault, Never, Nodes, Reading};
+use crate::lease::{Key, Pattern};
+use crate::lock::read_each;
+use crate::node::{BATCH, Fault, Never, Nodes, Reading};
 use crate::stderr::say;
-use crate::verbs::slots::{self, Trust};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::verbs::{search::list, slots};
+use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
+
+/// `--watch` looks for new names when this many times the length of the last search have passed, so that a Redis with
+/// many other keys is not kept busy.
+const BETWEEN_SEARCHES: u32 = 25;
+
+/// A lock that is to be read.
+pub(super) struct Chosen {
+    key: Key,
+    slots: Vec<Key>,
+    is_named: bool,
+}
+
+/// What the last search has found, and until when that will do.
+#[derive(Default)]
+pub(super) struct Listed(Option<(Vec<Key>, BootTime)>);
 
 pub(super) enum Wanted {
     /// Exact keys and the value of `--slots`. Without `--slots`, each lock's recorded slot count is used.
@@ -46,7 +61,8 @@ impl Wanted {
             && let [name] = patterns.as_slice()
             && !name.contains(&b'*')
             && let Ok(key) = Key::new(name.clone())
-            && list(nodes, name, &mut Never).is_ok_and(|found| found.iter().all(|one| *one == key))
+            && list(nodes, &[Pattern::new(name)], &mut Never)
+                .is_ok_and(|found| found.iter().all(|one| *one == key))
         {
             return Self::Keys(vec![key], *slots);
         }
@@ -58,51 +74,84 @@ impl Wanted {
         matches!(self, Self::Keys(..))
     }
 
-    /// Reads the locks.
-    pub(super) fn find(&self, nodes: &mut Nodes, reading: Reading<'_>) -> Result<Vec<Lock>, Fault> {
-        let (patterns, given) = match self {
-            Self::Keys(keys, given) => {
-                return keys.iter().map(|key| named(nodes, key, *given, reading)).collect();
-            }
-            Self::Patterns(patterns, given) => (patterns, *given),
+    /// Finds the locks and their slots.
+    pub(super) fn choose(&self, nodes: &mut Nodes, listed: &mut Listed) -> Result<Vec<Chosen>, Fault> {
+        let (texts, given) = match self {
+            Self::Keys(keys, given) => return named(nodes, keys, *given),
+            Self::Patterns(texts, given) => (texts, *given),
         };
-        let mut found = BTreeSet::new();
-        for pattern in patterns {
-            found.extend(list(nodes, pattern, &mut Never)?);
-        }
         let mut locks = BTreeMap::new();
-        for key in found {
-            let empty = Lock { key: key.without_slot(), slots: Vec::new(), is_named: false };
-            locks.entry(key.without_slot()).or_insert(empty).slots.push(inspect_slot(nodes, &key, reading)?);
+        for key in listed.matching(nodes, texts)? {
+            locks.entry(key.without_slot()).or_insert_with(|| Vec::with_capacity(1)).push(key.clone());
         }
-        let exact = patterns.iter().filter(|name| !name.iter().any(|byte| b"*?".contains(byte)));
-        for key in exact.filter_map(|name| Key::new(name.clone()).ok()) {
-            let mut lock = named(nodes, &key, given, reading)?;
-            let mut listed = locks.remove(&key).map(|listed| listed.slots).unwrap_or_default();
-            listed.retain(|slot| lock.slots.iter().all(|known| known.key != slot.key));
-            lock.slots.extend(listed);
-            // `job[12]` is a pattern, unless a lock has that name.
-            if !key.as_bytes().contains(&b'[') || lock.slots.iter().any(State::is_known) {
-                locks.insert(key, lock);
+        let exact = texts.iter().filter(|name| !name.iter().any(|byte| b"*?".contains(byte)));
+        let exact: Vec<_> = exact.filter_map(|name| Key::new(name.clone()).ok()).collect();
+        for Chosen { key, slots, .. } in named(nodes, &exact, given)? {
+            let mut listed = locks.remove(&key).unwrap_or_default();
+            listed.retain(|slot| !slots.contains(slot));
+            locks.insert(key, [slots, listed].concat());
+        }
+        Ok(locks
+            .into_iter()
+            .map(|(key, slots)| Chosen { is_named: exact.contains(&key), key, slots })
+            .collect())
+    }
+
+    pub(super) fn read(
+        &self,
+        nodes: &mut Nodes,
+        chosen: &[Chosen],
+        reading: Reading<'_>,
+    ) -> Result<Vec<Lock>, Fault> {
+        let keys: Vec<_> = chosen.iter().flat_map(|lock| lock.slots.iter().cloned()).collect();
+        let mut states = Vec::with_capacity(keys.len());
+        for batch in keys.chunks(BATCH) {
+            for (key, found) in
+                batch.iter().zip(read_each(nodes, batch, reading, BootTime::NEVER, &mut Never)?)
+            {
+                states.push(State::new(key.clone(), found?));
             }
         }
-        Ok(locks.into_values().collect())
+        let mut states = states.into_iter();
+        let locks = chosen.iter().map(|Chosen { key, slots, is_named }| Lock {
+            key: key.clone(),
+            slots: states.by_ref().take(slots.len()).collect(),
+            is_named: *is_named,
+        });
+        // Beside patterns, `job[12]` is one too, unless a lock has that name.
+        let is_pattern = |lock: &Lock| {
+            !self.is_named()
+                && lock.is_named
+                && lock.key.as_bytes().contains(&b'[')
+                && !lock.slots.iter().any(State::is_known)
+        };
+        Ok(locks.filter(|lock| !is_pattern(lock)).collect())
     }
 }
 
-fn inspect_slot(nodes: &mut Nodes, key: &Key, reading: Reading<'_>) -> Result<State, Fault> {
-    let found = read(nodes, key, reading, BootTime::NEVER, &mut Never)?;
-    Ok(State::new(key.clone(), found))
+impl Listed {
+    fn matching(&mut self, nodes: &mut Nodes, texts: &[Vec<u8>]) -> Result<&[Key], Fault> {
+        let began = BootTime::now();
+        let listed = if let Some(listed) = self.0.take().filter(|(_, until)| began < *until) {
+            listed
+        } else {
+            let patterns: Vec<_> = texts.iter().map(|text| Pattern::new(text)).collect();
+            let keys = list(nodes, &patterns, &mut Never)?.into_iter().collect();
+            (keys, began + BootTime::now().after(began) * BETWEEN_SEARCHES)
+        };
+        Ok(&self.0.insert(listed).0)
+    }
 }
 
-/// Reads the `given` number of slots, or else the number that the lock's runs have recorded.
-fn named(nodes: &mut Nodes, key: &Key, given: Option<u32>, reading: Reading<'_>) -> Result<Lock, Fault> {
-    let count = match given {
-        None if *key == key.without_slot() => {
-            slots::count(nodes, key, Trust::NewestRun, BootTime::NEVER, &mut Never)?
-        }
-        _ => given.unwrap_or(1),
+/// Each key with the `given` number of slots, or else the number that the lock's runs have recorded.
+fn named(nodes: &mut Nodes, keys: &[Key], given: Option<u32>) -> Result<Vec<Chosen>, Fault> {
+    let must_count = |key: &Key| given.is_none() && *key == key.without_slot();
+    let firsts: Vec<_> = keys.iter().filter(|key| must_count(key)).cloned().collect();
+    let mut counts = slots::counts(nodes, &firsts, BootTime::NEVER, &mut Never)?.into_iter();
+    let chosen = |key: &Key| {
+        let count = if must_count(key) { counts.next() } else { given };
+        let slots = (1..=count.unwrap_or(1)).map(|number| key.slot(number)).collect();
+        Chosen { key: key.clone(), slots, is_named: true }
     };
-    let slots = (1..=count).map(|number| inspect_slot(nodes, &key.slot(number), reading));
-    Ok(Lock { key: key.clone(), slots: slots.collect::<Result<_, _>>()?, is_named: true })
+    Ok(keys.iter().map(chosen).collect())
 }

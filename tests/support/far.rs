@@ -1,0 +1,77 @@
+//! A Redis that is far away: a proxy that delays replies without slowing their flow, and counts round trips.
+
+use std::io::{Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::mpsc::channel;
+use std::thread::{sleep, spawn};
+use std::time::{Duration, Instant};
+
+/// What the proxy adds to each round trip.
+pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(20);
+
+/// Its threads run until the process exits.
+pub(crate) struct Far {
+    socket: PathBuf,
+    /// The longest chain of requests of which each was sent after the reply to the one before had arrived.
+    answered: Arc<AtomicUsize>,
+}
+
+impl Far {
+    /// Listens beside the `server`'s socket.
+    pub(crate) fn from(server: &Path) -> Self {
+        let (socket, server) = (server.with_file_name("far.sock"), server.to_owned());
+        let (listener, answered) =
+            (UnixListener::bind(&socket).expect("a socket"), Arc::<AtomicUsize>::default());
+        let shared = Arc::clone(&answered);
+        spawn(move || {
+            for client in listener.incoming().flatten() {
+                if let Ok(server) = UnixStream::connect(&server) {
+                    connect(client, server, Arc::clone(&shared));
+                }
+            }
+        });
+        Self { socket, answered }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.socket.display().to_string()
+    }
+
+    /// The round trips since the last call.
+    pub(crate) fn round_trips(&self) -> usize {
+        self.answered.swap(0, SeqCst)
+    }
+}
+
+fn connect(mut client: UnixStream, mut server: UnixStream, answered: Arc<AtomicUsize>) {
+    let [mut from_client, mut from_server] =
+        [&client, &server].map(|it| it.try_clone().expect("a second handle"));
+    let (asked, (sender, replies)) = (Arc::<AtomicUsize>::default(), channel());
+    let (before, trip) = (Arc::clone(&answered), Arc::clone(&asked));
+    spawn(move || {
+        let mut buffer = vec![0; 1 << 20];
+        while let Ok(length @ 1..) = from_client.read(&mut buffer) {
+            trip.store(before.load(SeqCst) + 1, SeqCst);
+            let _ = server.write_all(&buffer[..length]);
+        }
+        let _ = server.shutdown(Shutdown::Write);
+    });
+    spawn(move || {
+        let mut buffer = vec![0; 1 << 20];
+        while let Ok(length @ 1..) = from_server.read(&mut buffer) {
+            let _ = sender.send((Instant::now() + ROUND_TRIP, asked.load(SeqCst), buffer[..length].to_vec()));
+        }
+    });
+    spawn(move || {
+        for (due, trip, bytes) in replies {
+            sleep(due.saturating_duration_since(Instant::now()));
+            answered.fetch_max(trip, SeqCst);
+            let _ = client.write_all(&bytes);
+        }
+        let _ = client.shutdown(Shutdown::Both);
+    });
+}
