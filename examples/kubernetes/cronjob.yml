@@ -6,6 +6,7 @@ metadata:
   name: report
 spec:
   schedule: "*/5 * * * *"
+  # A timeZone here does not reach the pod: repeat it in --schedule, as in "CRON_TZ=Europe/Berlin 0 3 * * *".
   jobTemplate:
     spec:
       backoffLimit: 0
@@ -16,8 +17,8 @@ spec:
             - name: report
               # With redlock-run in it: ../docker/Dockerfile says how.
               image: registry.example.com/report
-              # -E0: it is no failure to have waited for a run that took longer than five minutes.
-              command: [redlock-run, --once-per, 5m, -E0, --key, report, --, timeout, 4m, report]
+              # -E0: it is no failure to have waited for a run that still goes on at the next tick.
+              command: [redlock-run, --schedule, "*/5 * * * *", --time-limit, 4m, -E0, --key, report, --, report]
               env:
                 - name: REDLOCK_RUN_URL
                   value: redis://redis.example.com

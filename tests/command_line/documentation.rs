@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::support::jobs::write_executable;
+use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::{JobDir, Outcome, Run, Server, tools};
 
 const HOME: &str = env!("CARGO_MANIFEST_DIR");
@@ -63,6 +63,7 @@ fn pages() -> Vec<(PathBuf, String)> {
 struct Reader {
     dir: JobDir,
     server: Server,
+    zone: String,
 }
 
 impl Reader {
@@ -85,7 +86,7 @@ impl Reader {
         // A job that has run before.
         server.redis.send(&["SET", "prod-web:fence", "1798226275225092", "EX", "600"]);
         std::os::unix::fs::symlink("/bin/sleep", dir.path().join("bin/nap")).expect("a link");
-        Self { dir, server }
+        Self { dir, server, zone: zone_at_three() }
     }
 
     fn run(&self, lines: &str) -> Outcome {
@@ -100,6 +101,7 @@ impl Reader {
         let run = Run::of("bash", ["-c", &format!("PATH={}/bin:$PATH\n{lines}", self.dir.path().display())]);
         run.env("REDLOCK_RUN_URL", &url)
             .env("URL", &url)
+            .env("TZ", &self.zone)
             .env("HOME", self.dir.path())
             .in_dir(self.dir.path())
             .finish()
@@ -159,11 +161,11 @@ fn check_shell_block(reader: &Reader, lines: &str) {
     outcome.any_output().expect_status(status);
 }
 
-/// Runs a crontab entry twice, as two hosts would. With `--once-per` the job must run once. There must be no output,
+/// Runs a crontab entry twice, as two hosts would. With `--schedule` the job must run once. There must be no output,
 /// because cron would mail it.
 fn check_crontab_entry(reader: &Reader, entry: &str) {
     let command = entry.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
-    if !command.contains("--once-per") {
+    if !command.contains("--schedule") {
         // A monitoring entry: it needs successful runs to report on.
         reader.run("for key in nightly report; do redlock-run --key $key -- true; done").expect_status(0);
     }
@@ -171,7 +173,7 @@ fn check_crontab_entry(reader: &Reader, entry: &str) {
         reader.run(&command).expect_status(0);
     }
     let calls = reader.calls();
-    assert_eq!(calls.len(), if command.contains("--once-per") { 1 } else { 2 }, "{command}: {calls:?}");
+    assert_eq!(calls.len(), if command.contains("--schedule") { 1 } else { 2 }, "{command}: {calls:?}");
     assert!(command.contains(&calls[0]), "{command}: {calls:?}");
 }
 
@@ -244,5 +246,48 @@ fn every_option_variable_and_status_is_documented() {
     let (_, statuses) = options.split_once("## Exit status").expect("the exit status section");
     for status in [64, 69, 70, 71, 75, 76, 77, 78, 79, 126, 127] {
         assert!(words(statuses).contains(&status.to_string()), "{status}");
+    }
+}
+
+#[test]
+fn every_table_has_a_header_and_the_manual_stays_short() {
+    let mut words = 0;
+    for (file, text) in pages() {
+        let lines: Vec<&str> = text.lines().collect();
+        for header in lines.windows(2).filter(|pair| pair[1].starts_with("|---")).map(|pair| pair[0]) {
+            // The corner of a comparison may be empty.
+            assert!(!header.ends_with("| |"), "{}: {header}", file.display());
+        }
+        if file.starts_with(Path::new(HOME).join("docs")) {
+            words += text.split_whitespace().count();
+        }
+    }
+    assert!(words <= 14_500, "docs/ has {words} words");
+}
+
+#[test]
+fn every_member_of_the_json_and_every_metric_is_documented() {
+    let server = Server::start();
+    let script = "export REDLOCK_RUN_NOTE=note
+        redlock-run -k a --time-limit 10ms --schedule @daily -- nice sleep 9
+        redlock-run -k b --slots 2 -c 'kill -9 $$'
+        redlock-run -k a -c 'redlock-run status --json --failed; redlock-run status --json --history; redlock-run status --metrics'
+        redlock-run check --json";
+    let printed = Run::of("sh", ["-c", script]).env("REDLOCK_RUN_URL", server.url()).finish().stdout_text();
+    let (objects, metrics): (Vec<&str>, Vec<&str>) = printed.lines().partition(|line| line.starts_with('{'));
+    let mut objects: Vec<serde_json::Value> =
+        objects.iter().map(|line| line.parse().expect("JSON")).collect();
+    let is_in = |page: &str, name: &str| {
+        fs::read_to_string(Path::new(HOME).join(page)).expect("a page").contains(&format!("`{name}`"))
+    };
+    assert!(objects.len() > 5 && metrics.len() > 20, "{printed}");
+    while let Some(object) = objects.pop() {
+        for (name, value) in object.as_object().into_iter().flatten() {
+            assert!(is_in("docs/json.md", name), "docs/json.md lacks {name}");
+            objects.push(value.clone());
+        }
+    }
+    for name in metrics.iter().filter_map(|line| line.strip_prefix("redlock_run_")?.split('{').next()) {
+        assert!(is_in("docs/monitoring.md", name), "docs/monitoring.md lacks {name}");
     }
 }

@@ -133,3 +133,9 @@ pub(crate) fn raw(args: &[&[u8]]) -> Vec<OsString> {
     let owned = args.iter().map(|bytes| bytes.to_vec());
     owned.map(OsString::from_vec).collect()
 }
+
+/// A value for `TZ` in which it is 03:00:00 now: a run of `--schedule '0 3 * * *'` is on time, and far from the next tick.
+pub(crate) fn zone_at_three() -> String {
+    let behind = (jiff::Timestamp::now().as_second() - 3 * 3600).rem_euclid(24 * 3600);
+    format!("AAA{}:{:02}:{:02}", behind / 3600, behind / 60 % 60, behind % 60)
+}

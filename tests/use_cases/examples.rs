@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::SIGTERM;
 
-use crate::support::jobs::write_executable;
+use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Server, tools, wait_until};
 
@@ -42,11 +42,12 @@ fn each_crontab_line_runs_once_across_two_hosts() {
     let job = dir.path().join("job");
     write_executable(&job, "#!/bin/sh\necho ran >>runs\n", 0o755);
     let text = fs::read_to_string(example("cron/crontab")).expect("the example");
+    let zone = zone_at_three();
     for (number, line) in (1..).zip(text.lines().filter(|line| line.contains(" * * "))) {
         let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
         let (wrapper, _) = command.rsplit_once(' ').expect("the job at the end of the line");
         for _ in 0..2 {
-            let run = Run::of("sh", ["-c", &format!("{wrapper} {}", job.display())]);
+            let run = Run::of("sh", ["-c", &format!("{wrapper} {}", job.display())]).env("TZ", &zone);
             run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).finish().expect_status(0);
         }
         assert_eq!(dir.read("runs").lines().count(), number, "{line}");
@@ -60,9 +61,11 @@ fn a_cronjob_in_two_clusters_runs_once() {
     let dir = JobDir::new();
     write_executable(&dir.path().join("report"), "#!/bin/sh\necho ran >>runs\n", 0o755);
     let command = text_after("kubernetes/cronjob.yml", "command: [").replace(", report]", ", ./report]");
-    let words: Vec<&str> = command.trim_end_matches(']').split(", ").collect();
+    let words: Vec<&str> =
+        command.trim_end_matches(']').split(", ").map(|word| word.trim_matches('"')).collect();
+    let zone = zone_at_three();
     for _ in 0..2 {
-        let run = Run::of(words[0], &words[1..]).env("REDLOCK_RUN_URL", server.url());
+        let run = Run::of(words[0], &words[1..]).env("TZ", &zone).env("REDLOCK_RUN_URL", server.url());
         run.in_dir(dir.path()).finish().expect_status(0);
     }
     assert_eq!(dir.read("runs"), "ran");
