@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap_anonymous};
 use std::ffi::{CStr, CString};
 use std::num::NonZeroUsize;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 /// Nothing but atomics, since several processes use them at once. All are zero at first.
 struct Fields {
@@ -30,6 +30,8 @@ struct Fields {
     must_end: AtomicU32,
     only_leader_got: AtomicU32,
     token: [AtomicU8; 16],
+    /// How many bytes of the note have been written.
+    note_length: AtomicUsize,
 }
 
 /// A process that the job waits for between its fork and its execve(2).
@@ -60,20 +62,24 @@ pub struct SharedState {
     fields: &'static Fields,
     /// Additions to the job's environment: NUL-terminated entries, padded with zeroes.
     additions: &'static [AtomicU8],
+    /// What the guard needs for its release, and could not know at its fork.
+    note: &'static [AtomicU8],
 }
 
 impl SharedState {
-    /// Shared with every process that is forked from now on. `room` is for additions to the job's environment, in bytes.
-    pub fn new(room: usize) -> std::io::Result<Self> {
-        let size = NonZeroUsize::new(size_of::<Fields>() + room).ok_or(Errno::EINVAL)?;
+    /// Shared with every process that is forked from now on. `room` is for additions to the job's environment, and
+    /// `note_room` for [`Self::leave_note`], in bytes.
+    pub fn new(room: usize, note_room: usize) -> std::io::Result<Self> {
+        let size = NonZeroUsize::new(size_of::<Fields>() + room + note_room).ok_or(Errno::EINVAL)?;
         let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the mapping is new, zeroed and never unmapped. It is page-aligned, and large enough for `Fields` and
-        // the additions.
+        // the bytes behind them.
         unsafe {
             let start = mmap_anonymous(None, size, access, MapFlags::MAP_SHARED | MapFlags::MAP_POPULATE)?;
             let fields = start.cast::<Fields>();
-            let additions = std::slice::from_raw_parts(fields.add(1).cast().as_ptr(), room);
-            Ok(Self { fields: fields.as_ref(), additions })
+            let bytes = std::slice::from_raw_parts(fields.add(1).cast().as_ptr(), room + note_room);
+            let (additions, note) = bytes.split_at(room);
+            Ok(Self { fields: fields.as_ref(), additions, note })
         }
     }
 
@@ -100,6 +106,22 @@ impl SharedState {
         for (place, byte) in self.fields.token.iter().zip(token.to_ne_bytes()) {
             place.store(byte, SeqCst);
         }
+    }
+
+    /// Leaves a text for the guard's release. Call it once. A text that does not fit is dropped.
+    pub fn leave_note(self, text: &str) {
+        if text.len() <= self.note.len() {
+            for (place, byte) in self.note.iter().zip(text.bytes()) {
+                place.store(byte, SeqCst);
+            }
+            self.fields.note_length.store(text.len(), SeqCst);
+        }
+    }
+
+    /// Empty unless the whole note has been written.
+    pub fn note(self) -> String {
+        let bytes = self.note.iter().take(self.fields.note_length.load(SeqCst)).map(|byte| byte.load(SeqCst));
+        String::from_utf8(bytes.collect()).unwrap_or_default()
     }
 
     /// 0 if Redis was never asked for the lock.

@@ -142,11 +142,19 @@ pub struct ReleaseArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Exit status: 0 the job has ended, 1 no job holds the lock, 64 KEY is a pattern, 75 it still runs after --wait, 76 the lock is another tool's; 69 and 77 as for a run."
+    after_help = "Exit status: 0 the job has ended, 1 no job holds the lock, 64 KEY is a pattern, 75 it still runs after --wait, 76 the lock is another tool's, 79 the run lost its lock or recorded no end, and may still run; 69 and 77 as for a run."
 )]
 pub struct StopArgs {
     #[command(flatten)]
     pub server: ServerArgs,
+
+    /// Signal all processes of the job, and KILL them after its --kill-after
+    #[arg(long)]
+    pub force: bool,
+
+    /// End the job in each slot of the lock
+    #[arg(long)]
+    pub all_slots: bool,
 
     /// Wait at most this long for the job to end [default: for ever]
     #[arg(short, long, value_name = "TIME")]

@@ -14,9 +14,6 @@ use std::time::{Duration, SystemTime};
 /// How many pauses a record keeps: two a day for a week.
 const MOST_PAUSES: usize = 14;
 
-/// How many bytes of a tick record the scripts read.
-const LONGEST_RECORD: usize = 1100;
-
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 
@@ -37,6 +34,9 @@ pub struct TickRecord {
 }
 
 impl TickRecord {
+    /// How many bytes of it the scripts read.
+    pub const LONGEST: usize = 1100;
+
     /// The JSON to store. Drops the note, the oldest pauses and then more of the holder, until scripts can read all of it.
     pub fn text(mut self) -> String {
         loop {
@@ -48,7 +48,7 @@ impl TickRecord {
                     || holder.launches.take().is_some()
                     || (!holder.user_at_host.is_empty()).then(|| holder.user_at_host.remove(0)).is_some()
             };
-            if text.len() <= LONGEST_RECORD || !shorten() {
+            if text.len() <= Self::LONGEST || !shorten() {
                 return text;
             }
         }
@@ -210,7 +210,7 @@ fn is_hourly_at((from, length): (u64, u64), time: u64, period: Period) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{DAY, Fingerprint, HOUR, LONGEST_RECORD, LearnedSchedule, TickRecord};
+    use super::{DAY, Fingerprint, HOUR, LearnedSchedule, TickRecord};
     use crate::lease::{Holder, Period, Tick};
     use std::time::Duration;
 
@@ -321,7 +321,7 @@ mod tests {
         };
         let command = Fingerprint::of(&[&b"report"[..]].into_iter());
         let text = TickRecord { tick, command, holder, schedule, failed: true }.text();
-        assert!(text.len() <= LONGEST_RECORD && text.len() > LONGEST_RECORD - 30, "{}", text.len());
+        assert!(text.len() <= TickRecord::LONGEST && text.len() > TickRecord::LONGEST - 30, "{}", text.len());
         assert!(serde_json::from_str::<TickRecord>(&text).is_ok());
     }
 }

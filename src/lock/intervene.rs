@@ -3,7 +3,7 @@
 use super::round::{too_few_answers, votes};
 use crate::clock::BootTime;
 use crate::lease::{Key, Token, Votes};
-use crate::node::{Answers, Busy, Fault, Interrupt, Nodes, delete_lock, request_stop};
+use crate::node::{Answers, Busy, Fault, Holders, Interrupt, Nodes, StopKind, delete_lock, request_stop};
 
 /// What came of a request to stop.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,14 +14,16 @@ pub enum Asked {
     Ended,
 }
 
-/// Asks the run with `token` to end its job. Fails unless a majority has answered.
+/// Asks the run with `token` to end its job; or, if there are any, the runs that have `joined` its lock. Fails unless a
+/// majority has answered.
 pub fn ask_to_stop(
     nodes: &mut Nodes,
     key: &Key,
-    token: Token,
+    (token, joined): (Token, &[Token]),
+    kind: StopKind,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Asked, Fault> {
-    asked(nodes.ask(request_stop(key, token), BootTime::NEVER, interrupt)?)
+    asked(nodes.ask(request_stop(key, token, joined, kind), BootTime::NEVER, interrupt)?)
 }
 
 pub(super) fn asked(answers: Answers<bool>) -> Result<Asked, Fault> {
@@ -31,6 +33,26 @@ pub(super) fn asked(answers: Answers<bool>) -> Result<Asked, Fault> {
         _ if votes.yes + votes.no >= Votes::majority(votes.nodes) => Ok(Asked::Runs),
         _ => Err(too_few_answers(answers)),
     }
+}
+
+/// The runs that share the lock which `acquire` has taken with `token`. Fails unless a majority has answered.
+pub fn joined_runs(
+    nodes: &mut Nodes,
+    key: &Key,
+    token: Token,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Vec<Token>, Fault> {
+    let answers = nodes.ask(Holders { key, token }, BootTime::NEVER, interrupt)?;
+    if answers.iter().flatten().flatten().count() < Votes::majority(answers.len()) {
+        return Err(too_few_answers(answers));
+    }
+    let mut runs = Vec::new();
+    for one in answers.into_iter().flatten().flatten().flat_map(|answer| answer.reply) {
+        if one != token && one.runs_out().is_none() && !runs.contains(&one) {
+            runs.push(one);
+        }
+    }
+    Ok(runs)
 }
 
 /// What came of taking a lock away.

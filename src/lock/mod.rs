@@ -57,7 +57,7 @@ mod three_answers;
 
 pub use acquire::Acquisition;
 pub use inspect::{inspect, read_each};
-pub use intervene::{Asked, Forced, ask_to_stop, force};
+pub use intervene::{Asked, Forced, ask_to_stop, force, joined_runs};
 pub use listing::{Search, used};
 pub use options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 pub use release::{Released, release};

@@ -7,7 +7,7 @@ use super::round::{is_decided, too_few_answers, vote, votes, votes_with};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Lease, Occupant};
 use crate::node::{
-    Answer, Busy, Extend, Fault, Interrupted, Nodes, Ownership, Repair, Repaired, pause, pause_for,
+    Answer, Busy, Extend, Fault, Interrupted, Nodes, Ownership, Repair, Repaired, StopKind, pause, pause_for,
 };
 use crate::threads::spawn_quiet;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -19,6 +19,9 @@ use std::time::Duration;
 
 /// When the thread cannot be started, it is tried again after this.
 const START_AGAIN: Duration = Duration::from_millis(100);
+
+/// However long its lease, a run hears of `redlock-run stop` after this time.
+const LISTENS_WITHIN: Duration = Duration::from_secs(4);
 
 /// The TTL sent after a change notification. It is too short to extend the lease, so the request only checks ownership.
 /// A real extension would make two runs that share a lock notify each other endlessly.
@@ -34,7 +37,7 @@ pub enum LeaseEvent {
     /// its lease. If a later renewal succeeds, the lock was never lost.
     Lapsed,
     /// `redlock-run stop` has asked this run to end. Repeated with each renewal.
-    ToStop,
+    ToStop(StopKind),
     /// The lock is definitely gone. The renewer ends.
     Lost,
     /// Follows [`Self::Lost`].
@@ -162,7 +165,7 @@ impl Renewer {
 
 /// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
 fn first_renewal(options: &LockOptions, held: &Held) -> BootTime {
-    held.lease.since + options.timing.renewal() / 2
+    held.lease.since + (options.timing.renewal() / 2).min(LISTENS_WITHIN)
 }
 
 struct EventSender {
@@ -317,10 +320,11 @@ impl RenewerThread {
         }
         match standing.outcome() {
             Some(true) => {
-                if round.answers.iter().flatten().flatten().any(|answer| answer.reply == Ownership::ToStop) {
-                    self.events.send(LeaseEvent::ToStop);
+                let replies = round.answers.iter().flatten().flatten().map(|answer| answer.reply);
+                if let Some(kind) = replies.filter_map(Ownership::stop_request).max() {
+                    self.events.send(LeaseEvent::ToStop(kind));
                 }
-                let shared = |answer: &Answer<Ownership>| answer.reply == Ownership::Shared;
+                let shared = |answer: &Answer<Ownership>| answer.reply.is_shared();
                 // A shared lock is restored by the outer run; our next renewal joins it again.
                 if !self.forgotten.is_empty() && !round.answers.iter().flatten().flatten().any(shared) {
                     self.restore(nodes)?;

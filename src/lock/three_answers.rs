@@ -88,7 +88,11 @@ fn repair_counts_only_with_two_nodes_that_had_the_lock() {
 
 #[test]
 fn a_renewal_and_a_hand_over_know_nothing_unless_two_nodes_agree() {
-    for ours in [Ownership::Ours, Ownership::Shared, Ownership::ToStop] {
+    for ours in [
+        Ownership::Ours,
+        Ownership::Shared,
+        Ownership::ToStop { kind: crate::node::StopKind::Plain, is_shared: false },
+    ] {
         check(
             |yes| if yes { ours } else { Ownership::NotOurs },
             is_decided,

@@ -48,9 +48,9 @@ pub use interrupt::{Interrupt, Interrupted, Never, pause, pause_for};
 pub use nodes::{Answers, Nodes, Round};
 pub use requests::{
     Acquire, AwaitRelease, BATCH, Begin, Beginning, Busy, Expires, Extend, Facts, FinishedTick, Found, Grant,
-    HandOver, INFO, Inspect, KeyNames, KeyState, MEMBERS, NEEDED, Ownership, Question, Reading, Release,
-    Repair, Repaired, Request, RunRecords, SCAN_PAGE, Scan, Trace, Woken, YesNoRequest, delete_lock, erase,
-    pass_on, put_back, request_stop, run_alone,
+    HandOver, Holders, INFO, Inspect, KeyNames, KeyState, MEMBERS, NEEDED, Ownership, Question, Reading,
+    Release, Repair, Repaired, Request, RunRecords, SCAN_PAGE, Scan, StopKind, StoppedTick, Trace, Woken,
+    YesNoRequest, delete_lock, erase, pass_on, put_back, request_stop, run_alone,
 };
 pub use sentinel::Sentinels;
 pub use topology::{TRY_WAIT, cluster_of, without_scan};

@@ -19,11 +19,11 @@ use crate::config::{RunConfig, Verbosity};
 use crate::exit_status::{Ending, ExitStatus, UserError};
 use crate::lease::{LearnedSchedule, Record, Tick, Token};
 use crate::lock::{Acquisition, Held, Released, Renewer, RenewerFds, release};
-use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, pause};
+use crate::node::{FinishedTick, Interrupt, Never, Nodes, RunRecords, StopKind, StoppedTick, pause};
 use crate::threads;
 use anyhow::{Context, Result};
 use report::RunReport;
-use state::{LockState, Stop};
+use state::LockState;
 use std::ffi::CString;
 use std::os::fd::BorrowedFd;
 use std::time::SystemTime;
@@ -55,8 +55,9 @@ pub fn run(args: &RunArgs) -> Result<Ending> {
     let renewer_fds = RenewerFds::new().context("cannot make an eventfd")?;
     // Space for the entries from `environment`: the key, the outer runs, and less than 512 bytes for the rest.
     let room = config.options.key().as_bytes().len() + config.options.outer_runs.to_string().len() + 512;
-    let shared = SharedState::new(room).context("cannot get memory")?;
-    let release_lock = config.guarded.then(|| release_lock(nodes.duplicate(), &config));
+    let note_room = config.options.period().map_or(0, |_| StoppedTick::room(nodes.count()));
+    let shared = SharedState::new(room, note_room).context("cannot get memory")?;
+    let release_lock = config.guarded.then(|| release_lock(nodes.duplicate(), &config, shared));
     let announce = |token: Token| shared.set_token(token.into());
     let mut waiting = Waiting::new(&config);
     // Send the request first, so that forking the guard overlaps with the round trip. There is still only one thread.
@@ -81,10 +82,12 @@ fn refused((what, reason): StartError) -> anyhow::Error {
 
 /// Builds the function with which the guard releases the lock if the wrapper is killed. The guard opens its own
 /// connections.
-fn release_lock(mut nodes: Nodes, config: &RunConfig) -> ReleaseLock {
+fn release_lock(mut nodes: Nodes, config: &RunConfig, shared: SharedState) -> ReleaseLock {
     let slots = config.options.slots.clone();
-    let records = config.keeps_records.then_some(RunRecords { record: None, tick_record: None });
+    let keeps_records = config.keeps_records;
     Box::new(move |token, until| {
+        let stopped_tick = StoppedTick::parse(&shared.note());
+        let records = keeps_records.then_some(RunRecords { stopped_tick, ..RunRecords::default() });
         for key in slots {
             while let Released::Unconfirmed(fault) =
                 release(&mut nodes, &key, token.into(), records.as_ref(), until, &mut Never)
@@ -138,12 +141,18 @@ fn under_lock(
             JobEvent::GuardDied => report.tell_guard_died(),
             JobEvent::Woken => {
                 if BootTime::now() >= renewer.start_by() {
+                    // Not earlier, so that a short run does not pay for it.
+                    if let Some(tick) = tick(config, held) {
+                        shared.leave_note(&tick.if_stopped(held.value.holder()).to_text());
+                    }
                     renewer.start(Box::new(move |lease| shared.extend(lease)));
                 }
                 hear(&renewer, &mut lock, &report);
-                if lock.is_to_stop() && job.stop(config.signal) {
-                    lock.stop = Stop::Signalled;
-                    report.tell_stopped(held.slot);
+                if let Some(kind) = lock.stop_due()
+                    && if kind == StopKind::Force { job.force_end() } else { job.stop(config.signal) }
+                {
+                    lock.stop_sent = Some(kind);
+                    report.tell_stopped(kind, held.slot);
                 }
                 if lock.is_lost() && config.stops_on_loss {
                     job.lose(options.timing.grace());
@@ -196,21 +205,28 @@ fn records(config: &RunConfig, held: &Held, lock: &LockState, end: End) -> Optio
     }
     let how = outcome::recorded_end(end, lock);
     let holder = held.value.holder().clone();
-    let counts = outcome::completes_tick(end, lock);
-    let with_splay =
-        |(tick, schedule): (Tick, LearnedSchedule)| (tick, schedule.with_splay(config.ticks.splay));
-    let tick_record = config.options.period().filter(|_| counts).map(|period| FinishedTick {
-        command: config.fingerprint,
-        ticks: held.ticks.iter().cloned().map(|tick| tick.map(with_splay)).collect(),
-        period,
-    });
+    let (tick_record, stopped_tick) = match tick(config, held) {
+        Some(tick) if !outcome::completes_tick(end, lock) => (None, Some(tick.if_stopped(&holder))),
+        tick => (tick, None),
+    };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let ended = u64::try_from(now.as_millis()).unwrap_or_default();
     let cause = outcome::cause(end, lock);
     let for_tick = cause.is_some() && config.options.period().is_some();
     let record =
         Record { for_tick, cause, ..Record::new(held.fencing.unwrap_or_default(), ended, how, holder) };
-    Some(RunRecords { record: Some(record), tick_record })
+    Some(RunRecords { record: Some(record), tick_record, stopped_tick })
+}
+
+/// The tick that this run is for, if any.
+fn tick(config: &RunConfig, held: &Held) -> Option<FinishedTick> {
+    let with_splay =
+        |(tick, schedule): (Tick, LearnedSchedule)| (tick, schedule.with_splay(config.ticks.splay));
+    config.options.period().filter(|_| !held.joined).map(|period| FinishedTick {
+        command: config.fingerprint,
+        ticks: held.ticks.iter().cloned().map(|tick| tick.map(with_splay)).collect(),
+        period,
+    })
 }
 
 /// The variables added to the job's environment. The first is unique to this run, and identifies the job's processes.

@@ -1,6 +1,6 @@
 //! What the end of a job leads to: the run's exit status, its record, and whether its tick is done. No input or output.
 
-use super::state::{LockState, Standing, Stop};
+use super::state::{LockState, Standing};
 use crate::child::{End, EndReason, JobStatus, signal_name};
 use crate::exit_status::{Ending, ExitStatus, NOT_NOW};
 use crate::lease::{Cause, RunEnd};
@@ -57,7 +57,7 @@ pub(super) fn recorded_end(end: End, lock: &LockState) -> RunEnd {
 pub(super) fn cause(end: End, lock: &LockState) -> Option<Cause> {
     if end.reason == EndReason::TimeLimit {
         Some(Cause::TimeLimit)
-    } else if lock.stop == Stop::Signalled {
+    } else if lock.stop_sent.is_some() {
         Some(Cause::Stop)
     } else {
         end.wrapper_signalled.then_some(Cause::Signal)
@@ -69,7 +69,7 @@ pub(super) fn cause(end: End, lock: &LockState) -> Option<Cause> {
 /// | the end | counts as this tick's run |
 /// |---|---|
 /// | the command ended by itself, whatever the status or signal | yes |
-/// | it ended after `redlock-run stop`, with any status, while the lock was held and the guard was alive | yes |
+/// | any, after `redlock-run stop` | yes. If the run has not heard of that, Redis knows: see `StoppedTick` |
 /// | it was ended at its time limit, while the lock was held | yes |
 /// | its status is 75, "not here, not now" | no: otherwise a broken host could claim every tick |
 /// | redlock-run was asked to end: reboot, `systemctl stop` | no: the next host runs it |
@@ -77,7 +77,7 @@ pub(super) fn cause(end: End, lock: &LockState) -> Option<Cause> {
 pub(super) fn completes_tick(end: End, lock: &LockState) -> bool {
     let hands_over = end.wrapper_signalled || end.status == Some(JobStatus::Exited(NOT_NOW));
     let timed_out = end.reason == EndReason::TimeLimit && !lock.is_lost();
-    timed_out || by_itself(end, lock) && (lock.stop == Stop::Signalled || !hands_over)
+    lock.stop_heard.is_some() || timed_out || by_itself(end, lock) && !hands_over
 }
 
 /// Whether the job survived KILL. Its lock is then kept until the lease expires.
@@ -98,9 +98,11 @@ mod tests {
     use super::JobStatus::{Exited, Killed};
     use super::Standing::{Held, Lapsed, Lost};
     use super::{
-        End, EndReason, Ending, JobStatus, LockState, Released, RunEnd, Standing, Stop, completes_tick,
+        End, EndReason, Ending, JobStatus, LockState, Released, RunEnd, Standing, cause, completes_tick,
         ending, recorded_end,
     };
+    use crate::lease::Cause;
+    use crate::node::StopKind::{Force, Plain};
     use crate::run::state::tests::lease;
     use libc::{EACCES, EAGAIN, ENOENT, SIGKILL, SIGTERM};
 
@@ -165,14 +167,19 @@ mod tests {
 
     #[test]
     fn a_stop_completes_the_tick_and_a_signal_hands_it_over() {
-        for (stop, wrapper_signalled, status, is_done) in [
-            (Stop::NotRequested, true, 0, false),
-            (Stop::Requested, true, 0, false),
-            (Stop::Signalled, true, 0, true),
-            (Stop::Signalled, false, 75, true),
+        for (stop, wrapper_signalled, reason, standing, is_done, why) in [
+            (None, false, Itself, Held, false, None),
+            (None, true, Itself, Held, false, Some(Cause::Signal)),
+            (None, true, TimeLimit, Held, true, Some(Cause::TimeLimit)),
+            (Some(Plain), false, Itself, Held, true, Some(Cause::Stop)),
+            (Some(Plain), true, Itself, Held, true, Some(Cause::Stop)),
+            (Some(Plain), false, TimeLimit, Held, true, Some(Cause::TimeLimit)),
+            (Some(Force), false, GuardKilled, Held, true, Some(Cause::Stop)),
+            (Some(Force), false, Lease, Lost, true, Some(Cause::Stop)),
         ] {
-            let end = End { wrapper_signalled, ..end(Itself, Some(Exited(status))) };
-            assert_eq!(completes_tick(end, &LockState { stop, ..lock(Held) }), is_done, "{end:?} {stop:?}");
+            let end = End { wrapper_signalled, ..end(reason, Some(Exited(75))) };
+            let lock = LockState { stop_heard: stop, stop_sent: stop, ..lock(standing) };
+            assert_eq!((completes_tick(end, &lock), cause(end, &lock)), (is_done, why), "{end:?} {stop:?}");
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::escape::quote;
 use crate::lease::Lease;
 use crate::lock::{LeaseEvent, NewOwner, Released};
 use crate::messages;
+use crate::node::StopKind;
 use crate::stderr::say;
 use anyhow::anyhow;
 use std::ffi::OsStr;
@@ -29,9 +30,13 @@ impl<'a> RunReport<'a> {
     }
 
     /// Reports that the stop signal was sent.
-    pub(super) fn tell_stopped(&self, slot: usize) {
+    pub(super) fn tell_stopped(&self, kind: StopKind, slot: usize) {
         let (program, key) = (self.program(), &self.config.options.slots[slot]);
-        say(&format!("asked {program} to end, as requested by redlock-run stop {}", messages::argument(key)));
+        let key = messages::argument(key);
+        say(&match kind {
+            StopKind::Plain => format!("asked {program} to end, as requested by redlock-run stop {key}"),
+            StopKind::Force => format!("ending {program}, as requested by redlock-run stop --force {key}"),
+        });
     }
 
     /// Reports an event of the renewer, before `lock` has followed it.
@@ -50,7 +55,7 @@ impl<'a> RunReport<'a> {
                 }
             }
             LeaseEvent::Lapsed => self.tell_expired(lock.lease, ""),
-            LeaseEvent::ToStop | LeaseEvent::Lost => {}
+            LeaseEvent::ToStop(_) | LeaseEvent::Lost => {}
             LeaseEvent::NewOwner(found) => {
                 let what = match found {
                     NewOwner::Holder(busy) => format!("the key now belongs to {}", messages::holder(busy)),

@@ -2,13 +2,16 @@
 
 use crate::lease::Lease;
 use crate::lock::LeaseEvent;
+use crate::node::StopKind;
 
 /// What has happened to the lock since it was taken.
 pub(super) struct LockState {
     /// The most recently granted or renewed lease.
     pub(super) lease: Lease,
     pub(super) standing: Standing,
-    pub(super) stop: Stop,
+    /// The strongest request of `redlock-run stop` that was heard, and the one that the job was sent.
+    pub(super) stop_heard: Option<StopKind>,
+    pub(super) stop_sent: Option<StopKind>,
     /// The error of the last renewal, if it failed.
     pub(super) trouble: Option<String>,
 }
@@ -23,18 +26,9 @@ pub(super) enum Standing {
     Lost,
 }
 
-/// How far a `redlock-run stop` has got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stop {
-    NotRequested,
-    Requested,
-    /// The job was sent the signal.
-    Signalled,
-}
-
 impl LockState {
     pub(super) const fn new(lease: Lease) -> Self {
-        Self { lease, standing: Standing::Held, stop: Stop::NotRequested, trouble: None }
+        Self { lease, standing: Standing::Held, stop_heard: None, stop_sent: None, trouble: None }
     }
 
     pub(super) fn follow(&mut self, event: LeaseEvent) {
@@ -44,7 +38,7 @@ impl LockState {
             }
             LeaseEvent::Failing(fault, _) => self.trouble = Some(fault.text),
             LeaseEvent::Lapsed => self.standing = Standing::Lapsed,
-            LeaseEvent::ToStop => self.stop = self.stop.max(Stop::Requested),
+            LeaseEvent::ToStop(kind) => self.stop_heard = self.stop_heard.max(Some(kind)),
             // The renewer ends with these, so no later event undoes them.
             LeaseEvent::Lost | LeaseEvent::NewOwner(_) | LeaseEvent::RenewerDied => {
                 self.standing = Standing::Lost;
@@ -56,15 +50,16 @@ impl LockState {
         self.standing == Standing::Lost
     }
 
-    /// Whether the signal for `redlock-run stop` still has to be sent to the job.
-    pub(super) fn is_to_stop(&self) -> bool {
-        self.stop == Stop::Requested && !self.is_lost()
+    /// The request of `redlock-run stop` that still has to be sent to the job.
+    pub(super) fn stop_due(&self) -> Option<StopKind> {
+        self.stop_heard.filter(|_| self.stop_heard > self.stop_sent && !self.is_lost())
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::{LockState, Standing, Stop};
+    use super::StopKind::{Force, Plain};
+    use super::{LockState, Standing};
     use crate::clock::BootTime;
     use crate::lease::{Lease, Timing};
     use crate::lock::LeaseEvent::{Extended, Lapsed, Lost, RenewerDied, ToStop};
@@ -76,27 +71,30 @@ pub(super) mod tests {
 
     #[test]
     fn the_state_follows_the_renewers_events() {
-        for (events, standing, is_to_stop) in [
-            (vec![Extended(lease())], Standing::Held, false),
-            (vec![Lapsed], Standing::Lapsed, false),
-            (vec![Lapsed, Extended(lease())], Standing::Held, false),
-            (vec![Lapsed, Lost], Standing::Lost, false),
-            (vec![RenewerDied], Standing::Lost, false),
-            (vec![ToStop, Extended(lease())], Standing::Held, true),
-            (vec![ToStop, Lost], Standing::Lost, false),
+        for (events, standing, stop_due) in [
+            (vec![Extended(lease())], Standing::Held, None),
+            (vec![Lapsed], Standing::Lapsed, None),
+            (vec![Lapsed, Extended(lease())], Standing::Held, None),
+            (vec![Lapsed, Lost], Standing::Lost, None),
+            (vec![RenewerDied], Standing::Lost, None),
+            (vec![ToStop(Plain), Extended(lease())], Standing::Held, Some(Plain)),
+            (vec![ToStop(Force), ToStop(Plain)], Standing::Held, Some(Force)),
+            (vec![ToStop(Plain), Lost], Standing::Lost, None),
         ] {
             let (mut lock, story) = (LockState::new(lease()), format!("{events:?}"));
             for event in events {
                 lock.follow(event);
             }
-            assert_eq!((lock.standing, lock.is_to_stop()), (standing, is_to_stop), "{story}");
+            assert_eq!((lock.standing, lock.stop_due()), (standing, stop_due), "{story}");
         }
     }
 
     #[test]
     fn a_stop_that_each_renewal_repeats_is_signalled_once() {
-        let mut lock = LockState { stop: Stop::Signalled, ..LockState::new(lease()) };
-        lock.follow(ToStop);
-        assert!(!lock.is_to_stop());
+        let mut lock = LockState { stop_sent: Some(Plain), ..LockState::new(lease()) };
+        lock.follow(ToStop(Plain));
+        assert_eq!(lock.stop_due(), None);
+        lock.follow(ToStop(Force));
+        assert_eq!(lock.stop_due(), Some(Force));
     }
 }

@@ -97,6 +97,7 @@ impl Fleet {
             };
         let period = condition.period().expect("a period");
         let records = RunRecords {
+            stopped_tick: None,
             record: Some(Record::new(fencing, start, RunEnd::Status(0), holder)),
             tick_record: Some(FinishedTick { command: Fingerprint::default(), ticks: vec![tick], period }),
         };

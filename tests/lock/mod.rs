@@ -52,6 +52,8 @@ mod several_nodes;
 mod slots;
 /// `stop`: ending the job that holds a lock.
 mod stop;
+/// `stop --force` and `--all-slots`; runs that `stop` cannot vouch for.
+mod stop_by_force;
 /// Locks, records and ticks of earlier releases.
 mod stored;
 /// One run per tick of a crontab over many hosts.

@@ -37,7 +37,7 @@ fn the_job_gets_term_at_once_and_both_stop_and_the_run_report_it() {
         .stderr_contains("it ended after ")
         .stderr_contains(": died of SIGTERM\n")
         .expect_status(0);
-    run.finish().any_output().stderr_contains("redlock-run stop 'job'").expect_signal(SIGTERM);
+    run.finish().any_output().stderr_contains("redlock-run stop job\n").expect_signal(SIGTERM);
     assert!(!server.redis.exists(KEY));
 }
 
@@ -110,7 +110,7 @@ fn a_run_in_another_slot_is_stopped_by_that_slots_key() {
     wait_until("one run has exited", SOON, || runs.iter_mut().any(|run| run.status().is_some()));
     assert!(server.redis.exists(KEY) && !server.redis.exists("job:slot:2"));
     assert!(runs.iter_mut().any(|run| run.status().is_none()));
-    assert!(runs.iter().any(|run| run.stderr_so_far().contains("redlock-run stop 'job:slot:2'")));
+    assert!(runs.iter().any(|run| run.stderr_so_far().contains("redlock-run stop job:slot:2")));
     stop(&server, &[KEY]).stderr_contains("has 2 slots").expect_status(0);
 }
 

@@ -1,7 +1,7 @@
 //! Keeping a lock.
 
 use super::script::{EXTEND, HAND_OVER, KeyNames, LEASE, REPAIR, STORE, call, json, tokens};
-use super::{Request, TO_HOLD, text};
+use super::{Request, StopKind, TO_HOLD, text};
 use crate::duration::millis;
 use crate::lease::{Key, LockValue, Newest, OuterRuns, SideKey, Token};
 use crate::node::connection::Effect;
@@ -32,7 +32,10 @@ impl Request for Extend<'_> {
             "not ours" => Ok(Ownership::NotOurs),
             "ours" => Ok(Ownership::Ours),
             "shared" => Ok(Ownership::Shared),
-            "stop" => Ok(Ownership::ToStop),
+            "ours stop" => Ok(Ownership::ToStop { kind: StopKind::Plain, is_shared: false }),
+            "ours force" => Ok(Ownership::ToStop { kind: StopKind::Force, is_shared: false }),
+            "shared stop" => Ok(Ownership::ToStop { kind: StopKind::Plain, is_shared: true }),
+            "shared force" => Ok(Ownership::ToStop { kind: StopKind::Force, is_shared: true }),
             _ => Err(Fault::unexpected()),
         }
     }
@@ -57,8 +60,21 @@ pub enum Ownership {
     Ours,
     /// Shared with an outer run.
     Shared,
-    /// Ours, and `redlock-run stop` has asked for the end of our job.
-    ToStop,
+    /// Ours or shared, and `redlock-run stop` has asked for the end of our job.
+    ToStop {
+        kind: StopKind,
+        is_shared: bool,
+    },
+}
+
+impl Ownership {
+    pub const fn is_shared(self) -> bool {
+        matches!(self, Self::Shared | Self::ToStop { is_shared: true, .. })
+    }
+
+    pub const fn stop_request(self) -> Option<StopKind> {
+        if let Self::ToStop { kind, .. } = self { Some(kind) } else { None }
+    }
 }
 
 /// After a majority has granted the lock, sets it on nodes that lack it and raises their fencing counters.

@@ -1,12 +1,48 @@
 //! What can be done to a lock that another run holds: ask that run to end, or take the lock away.
 
-use super::YesNoRequest;
-use super::script::{FORCE, STOP, call};
+use super::script::{FORCE, HOLDERS, KeyNames, STOP, call};
+use super::{Request, TO_HOLD, YesNoRequest, text};
 use crate::lease::{Key, SideKey, Token};
+use crate::node::fault::Fault;
+use redis::{Cmd, Value};
 
-/// Asks the holder to end its job. The reply says whether `token` still holds the lock.
-pub fn request_stop(key: &Key, token: Token) -> YesNoRequest<'_> {
-    YesNoRequest::new(key, move |names| call(&[STOP], key, &token.to_string(), &[], names))
+/// How a job is asked to end. A request can only get stronger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StopKind {
+    /// It gets a signal.
+    Plain,
+    /// All its processes get that signal, and then KILL.
+    Force,
+}
+
+/// Asks the holder of `token` to end its job; or, if there are any, the runs that have `joined` its lock. The reply says
+/// whether one of them still holds the lock.
+pub fn request_stop<'a>(key: &'a Key, token: Token, joined: &[Token], kind: StopKind) -> YesNoRequest<'a> {
+    let tokens = [token].iter().chain(joined).map(Token::to_string).collect::<Vec<_>>().join(" ");
+    let kind = if kind == StopKind::Force { "force" } else { "plain" };
+    YesNoRequest::new(key, move |names| call(&[STOP], key, &tokens, &[], names).arg(kind).take())
+}
+
+/// Reads the tokens of all that share a lock with `token`, and that one.
+pub struct Holders<'a> {
+    pub key: &'a Key,
+    pub token: Token,
+}
+
+impl Request for Holders<'_> {
+    type Reply = Vec<Token>;
+
+    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+        call(&[HOLDERS], self.key, &self.token.to_string(), &[], names)
+    }
+
+    fn read(&self, reply: Value) -> Result<Vec<Token>, Fault> {
+        Ok(text(&reply)?.split(' ').filter_map(Token::parse).collect())
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, TO_HOLD)
+    }
 }
 
 /// Deletes the lock if it still has the `value` that `Inspect` returned. The reply says whether it was deleted.

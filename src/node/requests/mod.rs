@@ -28,9 +28,9 @@ pub use check::{Facts, INFO, NEEDED, erase, run_alone};
 pub use hold::{Extend, HandOver, Ownership, Repair, Repaired};
 pub(in crate::node) use inspect::may_use;
 pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Reading};
-pub use intervene::{delete_lock, request_stop};
+pub use intervene::{Holders, StopKind, delete_lock, request_stop};
 pub use listing::{Beginning, Expires, Found, SCAN_PAGE, Scan, Trace};
-pub use release::{FinishedTick, Release, RunRecords};
+pub use release::{FinishedTick, Release, RunRecords, StoppedTick};
 pub use script::KeyNames;
 pub use wait::{AwaitRelease, Woken, pass_on, put_back};
 

@@ -4,7 +4,7 @@ use super::script::{HISTORY, KeyNames, RECORDS, RELEASE, STORE, call, json};
 use super::{Request, TO_HOLD, text};
 use crate::duration::millis;
 use crate::lease::{
-    Fingerprint, Key, LearnedSchedule, Period, Record, RunEnd, SideKey, Tick, TickRecord, Token,
+    Fingerprint, Holder, Key, LearnedSchedule, Period, Record, RunEnd, SideKey, Tick, TickRecord, Token,
 };
 use crate::node::connection::Effect;
 use crate::node::fault::Fault;
@@ -31,7 +31,10 @@ impl Request for Release<'_> {
             call(&[STORE, HISTORY, RECORDS, RELEASE], self.key, &self.token.to_string(), &wanted, names);
         if let Some(records) = self.records {
             cmd.arg(records.record.as_ref().map_or_else(|| "killed".to_owned(), json));
-            cmd.arg(records.tick_at(index).unwrap_or_default());
+            match &records.stopped_tick {
+                Some(tick) => cmd.arg(tick.at(index)).arg(tick.life).arg("if stopped"),
+                None => cmd.arg(records.tick_at(index).unwrap_or_default()),
+            };
         }
         cmd
     }
@@ -59,26 +62,21 @@ impl Request for Release<'_> {
 }
 
 /// The records that a release stores.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RunRecords {
     /// `None` if redlock-run was killed: the script then builds the record from the lock's value.
     pub record: Option<Record>,
     /// Set if the run completed a tick.
     pub tick_record: Option<FinishedTick>,
+    /// Set instead if it has a tick that it did not complete.
+    pub stopped_tick: Option<StoppedTick>,
 }
 
 impl RunRecords {
     /// The tick record for the node at `index`, and its TTL in milliseconds.
     fn tick_at(&self, index: usize) -> Option<(String, u64)> {
-        let FinishedTick { command, ticks, period } = self.tick_record.as_ref()?;
-        // If this node returned no tick at acquisition, use another node's.
-        let (tick, schedule) = ticks.get(index).into_iter().chain(ticks).flatten().next()?.clone();
-        let record = self.record.as_ref()?;
-        let (holder, failed) = (record.holder.clone(), !record.is_success());
-        Some((
-            TickRecord { tick, command: *command, holder, schedule, failed }.text(),
-            millis(period.memory()),
-        ))
+        let (tick, record) = (self.tick_record.as_ref()?, self.record.as_ref()?);
+        Some((tick.text(index, &record.holder, !record.is_success())?, millis(tick.period.memory())))
     }
 
     /// The corrected records for a run whose release found the lock lost; `None` if there is nothing to correct.
@@ -95,4 +93,48 @@ pub struct FinishedTick {
     /// One entry per node, by that node's clock; `None` if the node did not grant the lock.
     pub ticks: Vec<Option<(Tick, LearnedSchedule)>>,
     pub period: Period,
+}
+
+impl FinishedTick {
+    fn text(&self, index: usize, holder: &Holder, failed: bool) -> Option<String> {
+        // If this node returned no tick at acquisition, use another node's.
+        let (tick, schedule) = self.ticks.get(index).into_iter().chain(&self.ticks).flatten().next()?.clone();
+        Some(TickRecord { tick, command: self.command, holder: holder.clone(), schedule, failed }.text())
+    }
+
+    pub fn if_stopped(&self, holder: &Holder) -> StoppedTick {
+        let records = (0..self.ticks.len()).filter_map(|index| self.text(index, holder, true)).collect();
+        StoppedTick { life: millis(self.period.memory()), records }
+    }
+}
+
+/// Tick records that Redis stores only if the lock has a request to stop, of which the run need not have heard. So no
+/// other host starts a job again that somebody has stopped, however its run has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoppedTick {
+    /// In milliseconds.
+    life: u64,
+    /// One for each node.
+    records: Vec<String>,
+}
+
+impl StoppedTick {
+    /// The longest [`Self::to_text`] for this many nodes.
+    pub const fn room(nodes: usize) -> usize {
+        20 + nodes * (1 + TickRecord::LONGEST)
+    }
+
+    /// For the guard, which was forked before the tick was known.
+    pub fn to_text(&self) -> String {
+        format!("{}\n{}", self.life, self.records.join("\n"))
+    }
+
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.lines();
+        Some(Self { life: lines.next()?.parse().ok()?, records: lines.map(str::to_owned).collect() })
+    }
+
+    fn at(&self, index: usize) -> &str {
+        self.records.get(index).or(self.records.first()).map_or("", String::as_str)
+    }
 }

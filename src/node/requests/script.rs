@@ -76,6 +76,7 @@ parts! {
     FORCE = "force",
     HISTORY = "history",
     HAND_OVER = "hand_over",
+    HOLDERS = "holders",
     INSPECT = "inspect",
     LEASE = "lease",
     PASS_ON = "pass_on",

@@ -1,5 +1,5 @@
 -- Extends the lease if we hold the lock. Never shortens it or creates the key.
--- Replies 'ours', 'shared' with an outer run, 'stop' if it is ours with a stop request, or 'not ours'.
+-- Replies 'ours', 'shared' with an outer run, or 'not ours'. If our job is to end, ' stop' or ' force' follows.
 local ttl = ARGV[2]
 local outer = outer_holder()
 if outer then join() end
@@ -8,4 +8,10 @@ local error = lengthen(ttl)
 if error then return error end
 -- CLIENT TRACKING notifies only once per read, so read the key again after changing it.
 redis.call('GETRANGE', K, 0, 0)
-return outer and 'shared' or facts:find(STOP, 1, true) and 'stop' or 'ours'
+local request = facts:find(STOP .. ',"force":true', 1, true) and ' force' or facts:find(STOP, 1, true) and ' stop' or ''
+-- An outer run ends us with its own job, but `acquire` has none. The token of a run is a UUID of version 4.
+for one in outer_tokens:gmatch('%S+') do
+  local place = find(one)
+  if place and one:sub(15, 15) == '4' and (place > 1 or not facts:find(OF_ACQUIRE, 1, true)) then request = '' end
+end
+return (outer and 'shared' or 'ours') .. request

@@ -75,7 +75,7 @@ impl Trial<'_> {
         let (fencing, holder) = (fencing.unwrap_or_default(), self.holder.clone());
         let record = Some(Record::new(fencing, 0, RunEnd::Status(0), holder));
         let tick_record = Some(FinishedTick { command: Fingerprint::default(), ticks: vec![tick], period });
-        self.release(value.token(), Some(&RunRecords { record, tick_record }))?;
+        self.release(value.token(), Some(&RunRecords { record, tick_record, stopped_tick: None }))?;
         let (second, _) = self.acquire(Condition::OncePer(period))?;
         expect(matches!(second, Grant::Done(..)), "skip the second run of --once-per")
     }
