@@ -10,7 +10,7 @@ use crate::progress::Progress;
 const LEASE_ROUNDING: Duration = Duration::from_millis(2);
 
 /// Allows for scheduling delays when the deadline is not the end of a lease.
-const SLACK: Duration = Duration::from_millis(150);
+pub(crate) const SLACK: Duration = Duration::from_millis(150);
 
 pub(crate) struct Deadline {
     pub(crate) what: &'static str,

@@ -35,10 +35,18 @@ pub(crate) enum Fault {
     Deleted,
     /// Wrapper, guard or both stopped between the lock's acquisition and the job's start.
     FrozenStart,
+    /// The job reaches its `--time-limit`.
+    TimeLimit,
+    /// The same, and the wrapper is stopped for a while, before or after that.
+    LimitStopped,
+    /// `redlock-run stop --force`.
+    StopForce,
+    /// The same, and the wrapper is stopped for a while after it.
+    ForceStopped,
 }
 
 /// All faults, with their names in `FAULT=` and in the report.
-pub(crate) const FAULTS: [(Fault, &str); 14] = [
+pub(crate) const FAULTS: [(Fault, &str); 18] = [
     (Fault::WrapperKill, "wrapper-kill"),
     (Fault::WrapperStop, "wrapper-stop"),
     (Fault::GuardKill, "guard-kill"),
@@ -53,6 +61,10 @@ pub(crate) const FAULTS: [(Fault, &str); 14] = [
     (Fault::Stolen, "stolen"),
     (Fault::Deleted, "deleted"),
     (Fault::FrozenStart, "frozen-start"),
+    (Fault::TimeLimit, "time-limit"),
+    (Fault::LimitStopped, "limit-stopped"),
+    (Fault::StopForce, "stop-force"),
+    (Fault::ForceStopped, "force-stopped"),
 ];
 
 /// One step of a plan.
@@ -69,6 +81,10 @@ pub(crate) enum Action {
     /// Overwrite or delete the key.
     Steal,
     Delete,
+    /// Run `redlock-run stop --force`, without waiting for the job's end.
+    StopForce,
+    /// Only begin to try for the lock.
+    Watch,
 }
 
 /// Which processes get a signal, and in which order.
@@ -101,6 +117,7 @@ impl Fault {
     pub(crate) fn needs_no_guard(self) -> bool {
         use Fault::{FrozenStart, GuardHeld, GuardKill, GuardStop, PauseLong, PauseShort};
         !matches!(self, FrozenStart | GuardHeld | GuardKill | GuardStop | PauseLong | PauseShort)
+            && !matches!(self, Self::LimitStopped | Self::ForceStopped)
     }
 
     /// Whether the wrapper survives this fault and must report a lost lock. `was_free` says whether the lock

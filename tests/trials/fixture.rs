@@ -211,6 +211,9 @@ fn wrapper_command(plan: &Plan, context: &Context, log: Option<&str>, marker: &s
     if let Some(length) = plan.kill_after {
         words.extend(["--kill-after".to_owned(), format!("{}ms", length.as_millis())]);
     }
+    if let Some(length) = plan.time_limit {
+        words.extend(["--time-limit".to_owned(), format!("{}ms", length.as_millis())]);
+    }
     if context.plant == Plant::NoGuard {
         words.push("--no-guard".to_owned());
     }

@@ -6,6 +6,7 @@ use crate::fault::Action;
 use crate::fixture::{Fixture, Plant, TrialError};
 use crate::moment::Moment;
 use crate::progress::{FOREIGN, FOREIGN_TTL, Progress, setup_error};
+use crate::support::Run;
 use crate::support::jobs::KEY;
 
 impl Progress {
@@ -50,6 +51,15 @@ impl Progress {
             Action::RedisKill => {
                 fixture.server.kill();
                 self.redis_is_up = false;
+            }
+            Action::Watch => {}
+            Action::StopForce => {
+                let (program, url) = (&fixture.context.program, fixture.server.url());
+                let stop =
+                    Run::of(program, ["stop", "--force", "--wait", "0", KEY]).env("REDLOCK_RUN_URL", url);
+                let said = stop.finish().stderr_text();
+                self.forced_by = Some(Moment::now());
+                fixture.log_event(format!("stop: {said:?}"));
             }
             Action::Steal | Action::Delete => {
                 let set = ["SET", KEY, FOREIGN, "PX", FOREIGN_TTL];

@@ -2,12 +2,14 @@
 //!
 //! Each trial starts a run with a short lease on a private Redis and injects a fault: kill -9 or STOP of
 //! wrapper, guard or Redis, a dead or slow network, a stolen or deleted key, a pause, or a freeze between
-//! acquiring the lock and starting the job. Then it checks, reading only Redis and `/proc`, that
+//! acquiring the lock and starting the job. Or the job is cut off by `--time-limit` or `stop --force`, with a
+//! wrapper that runs or is stopped. Then it checks, reading only Redis and `/proc`, that
 //!
 //! - no process of the job is alive when another client can take the expired lock
 //!   (a zombie or exiting process counts as dead);
 //! - a job whose lock was stolen or deleted gets TERM by the next renewal and is dead after the
 //!   grace period, and the new holder's key is left alone;
+//! - at its time limit, or after `stop --force`, a job is dead after `--kill-after`, and before its lock is free;
 //! - processes that have nothing to do with the job get no signal;
 //! - a pause shorter than the lease, or a stopped guard, does not end the job;
 //! - wrapper and guard exit too, and a surviving wrapper exits with 79 if the lease ended the job.
@@ -51,8 +53,13 @@
 //!   CARGO_TARGET_DIR=/tmp/planted-target cargo build
 //!   ```
 //!   Then, in this checkout: `REDLOCK_RUN_BIN=/tmp/planted-target/debug/redlock-run cargo test --test trials`.
+//!   So must one that overlooks daemons, with `FAULT=time-limit` and this line:
+//!   ```sh
+//!   sed -i 's/^ *self.plan.shared.require_end(MustEnd::Tree);//' src/child/shutdown.rs
+//!   ```
 
 mod bystanders;
+mod cutoff;
 mod deadline;
 mod fault;
 mod fixture;

@@ -27,6 +27,7 @@ pub(crate) struct Plan {
     pub(crate) job: Job,
     pub(crate) ttl: Duration,
     pub(crate) kill_after: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
     /// The wrapper has a child from before its `exec`.
     pub(crate) had_child: bool,
     /// The proxy's initial mode. With `None`, the wrapper connects directly to Redis.
@@ -60,6 +61,7 @@ impl Plan {
             job,
             ttl,
             kill_after,
+            time_limit: None,
             had_child: rng.chance(50),
             proxy: None,
             anchor: Anchor::Job,
@@ -122,6 +124,9 @@ impl Plan {
             }
             Fault::Stolen => vec![(at_once, Action::Steal)],
             Fault::Deleted => vec![(at_once, Action::Delete)],
+            Fault::TimeLimit | Fault::LimitStopped | Fault::StopForce | Fault::ForceStopped => {
+                self.draw_cutoff(rng, any)
+            }
             Fault::FrozenStart => {
                 // The reply is delayed by `late`, so the stop comes either before the wrapper receives it or
                 // while the wrapper starts the job.
@@ -140,6 +145,32 @@ impl Plan {
         if matches!(self.fault, Fault::BlackHole | Fault::Trickle | Fault::GuardHeld) {
             self.proxy = Some(Mode::Pass);
         }
+    }
+
+    /// Ends the job under its lock, with a `--kill-after` that may be longer than the lease. A wrapper that is to be
+    /// stopped stays so for `pause`.
+    fn draw_cutoff(&mut self, rng: &mut Rng, pause: Duration) -> Vec<(Duration, Action)> {
+        self.kill_after = Some(Duration::from_millis(if rng.chance(20) { 0 } else { rng.number(50..1500) }));
+        let mut steps = vec![(Duration::ZERO, Action::StopForce)];
+        if matches!(self.fault, Fault::TimeLimit | Fault::LimitStopped) {
+            // The limit may come while the job is still starting its processes.
+            self.time_limit = Some(Duration::from_millis(rng.number(20..1200)));
+            (self.anchor, self.delay) = (Anchor::Key, Duration::ZERO);
+            steps = vec![(Duration::ZERO, Action::Watch)];
+        }
+        if matches!(self.fault, Fault::LimitStopped | Fault::ForceStopped) {
+            let at = rng.length(Duration::ZERO..self.cutoff_takes() + Duration::from_millis(20));
+            steps.push((at, Action::Signal(Target::Wrapper, Signal::SIGSTOP)));
+            steps.push((at + pause, Action::Signal(Target::Wrapper, Signal::SIGCONT)));
+        }
+        steps
+    }
+
+    /// How long after the first step a job that is cut off gets KILL; zero for other faults.
+    pub(crate) fn cutoff_takes(&self) -> Duration {
+        let is_cut_off =
+            self.time_limit.is_some() || matches!(self.fault, Fault::StopForce | Fault::ForceStopped);
+        self.time_limit.unwrap_or_default() + self.kill_after.filter(|_| is_cut_off).unwrap_or_default()
     }
 
     /// Cuts off Redis, and stops the guard every 2 ms until well after the lease ends.
@@ -194,6 +225,9 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:?} after the {:?}", self.fault.name(), self.delay, self.anchor)?;
         write!(f, "; lease {:?}, kill-after {:?}", self.ttl, self.kill_after)?;
+        if let Some(limit) = self.time_limit {
+            write!(f, ", time limit {limit:?}")?;
+        }
         write!(f, "; job {}", self.job.shape)?;
         for (word, applies) in [("ignores TERM", self.job.ignores_term), ("env -i", self.job.empty_env)] {
             if applies {

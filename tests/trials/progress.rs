@@ -42,6 +42,8 @@ pub(crate) struct Progress {
     pub(crate) both_were_stopped: bool,
     /// The lock had been stolen or deleted by this time.
     pub(crate) broken_by: Option<Moment>,
+    /// `stop --force` had set its flag by this time.
+    pub(crate) forced_by: Option<Moment>,
     /// The stopped processes had been resumed by this time.
     pub(crate) resumed_by: Option<Moment>,
     /// The run still held its lock after the fault, so the trial had to end it.
@@ -140,7 +142,7 @@ impl Progress {
     fn end_surviving_run(&mut self, fixture: &mut Fixture<'_>, start: Moment) {
         let steps = &fixture.plan.steps;
         let last = steps.last().map_or(start, |(after, _)| start + *after);
-        let settled = last + fixture.plan.ttl.mul_f64(1.3);
+        let settled = last + fixture.plan.ttl.mul_f64(1.3) + fixture.plan.cutoff_takes();
         let still_held = self.redis_is_up && self.taken_by.is_none() && self.broken_by.is_none();
         if !still_held || self.next < steps.len() || !settled.left().is_zero() {
             return;

@@ -11,7 +11,7 @@ use crate::fixture::{Fixture, TrialError};
 use crate::grants::{self, Change};
 use crate::moment::{Moment, Span};
 use crate::progress::{FOREIGN, Progress};
-use crate::{timeline, tree};
+use crate::{cutoff, timeline, tree};
 
 /// The exit status for a lost lock.
 const LOST: i32 = 79;
@@ -98,6 +98,8 @@ impl Verdict {
         }
         if alive_at > deadline.certain {
             self.report_late(fixture, &deadline, alive_at);
+        } else if let Some(cutoff) = cutoff::deadline(fixture, progress).filter(|it| alive_at > it.certain) {
+            self.report_late(fixture, &cutoff, alive_at);
         }
         match fixture.tree.dead_by() {
             Some(dead_by) => {
@@ -142,17 +144,20 @@ impl Verdict {
     fn check_survival(&mut self, fixture: &Fixture<'_>, progress: &Progress) {
         let harmless = matches!(fixture.plan.fault, Fault::PauseShort | Fault::GuardStop);
         if harmless && !progress.survived {
-            let what = "the run did not survive a harmless fault".to_owned();
-            // A stall lengthens the pause, so the lease may really have expired.
-            let slow = fixture.context.stalls.total(fixture.launched(), Moment::now());
-            if slow.as_duration() > fixture.plan.renewal() / 2 {
-                self.uncertain.push(what);
-            } else {
-                self.violations.push(what);
-            }
+            self.report_unless_stalled(fixture, "the run did not survive a harmless fault".to_owned());
         }
         if progress.never_free {
             self.violations.push("the lock was never free although the wrapper was killed".into());
+        }
+    }
+
+    /// Reports what a lost lease would explain. After a stall the lease may really have expired.
+    fn report_unless_stalled(&mut self, fixture: &Fixture<'_>, what: String) {
+        let slow = fixture.context.stalls.total(fixture.launched(), Moment::now());
+        if slow.as_duration() > fixture.plan.renewal() / 2 {
+            self.uncertain.push(what);
+        } else {
+            self.violations.push(what);
         }
     }
 
@@ -176,6 +181,15 @@ impl Verdict {
         let wrong = status.filter(|status| had_job && lost && status.code() != Some(LOST));
         self.violations
             .extend(wrong.map(|status| format!("the lease ended the job, but the run ended with {status}")));
+        if let Some(status) = status.filter(|status| had_job && !cutoff::allows(fixture.plan.fault, *status))
+        {
+            let what = format!("the job was cut off, but the run ended with {status}");
+            if status.code() == Some(LOST) {
+                self.report_unless_stalled(fixture, what);
+            } else {
+                self.violations.push(what);
+            }
+        }
         fixture.signal(Target::Wrapper, Signal::SIGKILL);
         match fixture.wait_until("", SOON, |fixture| fixture.guard_is_gone()) {
             Err(TrialError::Setup(_)) => self.violations.push("the guard did not exit".into()),
