@@ -156,7 +156,7 @@ fn metrics_are_valid_prometheus_text_for_any_key() {
         Run::on(&server, raw(&[b"--key", key, b"true"])).finish().expect_status(0);
     }
     // A run would reject this name, but a listing can still find it.
-    server.redis.query::<()>(&[&b"SET"[..], b"two\nlines:fence", b"7"]);
+    server.redis.query::<()>(&[&b"SET"[..], b"two\nlines:fence", b"1798125124000000", b"EX", b"600"]);
     let _ = Run::on(&server, ["--key", "bad", "sh", "-c", "kill -SEGV $$"]).finish();
     let _holder = holding(&server, &[]);
     let outcome = status(&server, &["--metrics"]);

@@ -84,7 +84,9 @@ fn all_locks_are_found_among_many_other_keys() {
     // In batches: on a busy machine one script for all of them outlasts the client's timeout.
     let keys = "for number = 1, 1000 do redis.call('SET', ARGV[1] .. number .. ARGV[2], number) end";
     (0..100).for_each(|part| server.redis.send(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
-    server.redis.send(&["EVAL", keys, "0", "lock-", ":fence"]);
+    let locks =
+        "for number = 1, 1000 do redis.call('SET', 'lock-' .. number .. ':fence', ARGV[1], 'EX', 600) end";
+    server.redis.send(&["EVAL", locks, "0", "1798125124000000"]);
     let _run = holding(&server, &[]);
     let before = Instant::now();
     let outcome = status(&server, &[]);
@@ -99,9 +101,8 @@ fn all_locks_are_found_among_many_other_keys() {
 #[test]
 fn a_thousand_locks_with_the_longest_names_are_listed() {
     let server = Server::start();
-    let keys =
-        "for number = 1001, 2000 do redis.call('SET', ('x'):rep(1020) .. number .. ':fence', number) end";
-    server.redis.send(&["EVAL", keys, "0"]);
+    let keys = "for number = 1001, 2000 do redis.call('SET', ('x'):rep(1020) .. number .. ':fence', ARGV[1], 'EX', 600) end";
+    server.redis.send(&["EVAL", keys, "0", "1798125124000000"]);
     let outcome = status(&server, &[]);
     outcome.check(outcome.stdout_text().lines().count() == 1000, "one line per lock");
     outcome.any_output().expect_status(0);
@@ -127,11 +128,16 @@ fn a_long_key_is_shortened_so_that_the_last_runs_time_and_host_fit() {
     let shown = bash.run("redlock-run status");
     let line = shown.lines().nth(1).expect("a line").trim_end();
     assert!(
-        line.starts_with("production:") && line.contains("…") && line.contains("-backup  free"),
+        line.starts_with("production:") && line.contains("…") && line.contains("-backup  idle"),
         "{shown}"
     );
     let host = nix::unistd::gethostname().expect("a name").to_string_lossy().into_owned();
-    assert!(line.contains("  ok, today ") && line.ends_with(&host), "{shown}");
+    assert!(
+        line.contains("  ok  ")
+            && line.ends_with(host.split('.').next().expect("a name"))
+            && shown.contains("ENDED"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -157,6 +163,28 @@ fn watch_refreshes_until_it_is_interrupted() {
     watch.wait_for_stdout("held");
     watch.signal(SIGINT);
     watch.finish().any_output().expect_status(0);
+}
+
+#[test]
+fn watch_survives_a_short_outage_and_shows_no_old_state_meanwhile() {
+    let mut server = Server::start();
+    let mut bash = Bash::start(&server);
+    let mut piped = Run::on(&server, ["status", "--watch", KEY]).spawn();
+    bash.type_line("redlock-run status --watch job");
+    bash.pty.read_until("unknown");
+    piped.wait_for_stdout("free");
+    server.kill();
+    bash.pty.read_until("cannot reach Redis");
+    piped.wait_for_stderr("cannot reach Redis");
+    server.start_again();
+    let _run = holding(&server, &[]);
+    bash.pty.read_until("running");
+    piped.wait_for_stdout("held");
+    server.kill();
+    piped.finish().any_output().expect_status(69);
+    bash.pty.write("q");
+    bash.next_prompt();
+    assert_eq!(bash.run("echo $?").trim(), "69");
 }
 
 #[test]

@@ -90,7 +90,12 @@ impl Fleet {
         let mut bash = Bash::start(&self.server);
         bash.pty.resize(50, width);
         let ahead = (12 * HOUR + 1 + DAY - self.now % DAY) % DAY;
-        bash.run(&format!("export TZ=ZONE-{}:{}:{}", ahead / HOUR, ahead % HOUR / MINUTE, ahead % MINUTE));
+        bash.run(&format!(
+            "export TZ=ZONE-{}:{:02}:{:02}",
+            ahead / HOUR,
+            ahead % HOUR / MINUTE,
+            ahead % MINUTE
+        ));
         let days = ["Mon ", "Tue ", "Wed ", "Thu ", "Fri ", "Sat ", "Sun "];
         days.iter().fold(bash.run(command).replace('\r', ""), |text, day| text.replace(day, "Day "))
     }

@@ -207,7 +207,7 @@ fn a_server_that_keeps_disconnecting_is_not_flooded_with_requests() {
 /// After the acquisition, a fake server takes over that sends a notification with every reply.
 #[test]
 fn constant_notifications_do_not_prevent_renewals() {
-    let (server, fake) = (Server::start(), Fake::answering(">2\r\n+invalidate\r\n*1\r\n+job\r\n:1\r\n"));
+    let (server, fake) = (Server::start(), Fake::answering(">2\r\n+invalidate\r\n*1\r\n+job\r\n+ours\r\n"));
     let link = server.dir().join("link");
     symlink(server.socket(), &link).expect("a link");
     let mut run = sh(&server, &["--ttl", "4s"], SLEEPS).env("REDLOCK_RUN_URL", &link).spawn();

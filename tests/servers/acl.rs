@@ -297,7 +297,7 @@ fn the_hint_for_a_key_with_a_space_works_when_pasted() {
 
 #[test]
 fn status_needs_no_access_to_slots_that_a_lock_does_not_have() {
-    let server = server_with_user("~idle ~idle:last ~job* +@all");
+    let server = server_with_user("~idle ~idle:last ~idle:runs ~job* +@all");
     sh(&server, &[], "exit 3").finish().expect_status(3);
     let status = Run::on(&server, ["status", "--user", "jobs", "idle", KEY]);
     let outcome = status.env("REDLOCK_RUN_PASSWORD", PASSWORD).finish();

@@ -52,11 +52,29 @@ pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     let is_for_a_person = matches!(Form::new(args), Form::Terminal(_));
     let mut watch = args.watch.then(|| Watch::new(is_for_a_person)).transpose()?;
     let (listed, grid) = (Listed::default(), Grid::default());
-    let mut status = Status { args, wanted, view, nodes, default_url, listed, grid, has_warned: false };
+    let mut status = Status {
+        args,
+        wanted,
+        view,
+        nodes,
+        default_url,
+        listed,
+        grid,
+        was_answered: false,
+        has_warned: false,
+    };
     loop {
         let shown = match status.show() {
             Ok(shown) => shown,
-            Err(error) => return Ok(messages::gave_up(&error.downcast()?, default_url)),
+            Err(error) => {
+                let fault: Fault = error.downcast()?;
+                let why = messages::fault(&fault, default_url);
+                let watch = watch.as_mut().filter(|_| status.was_answered && fault.kind.is_temporary());
+                if watch.is_some_and(|watch| watch.sits_out(&why, Form::new(args))) {
+                    continue;
+                }
+                return Ok(messages::gave_up(&fault, default_url));
+            }
         };
         if shown.is_unread || !watch.as_mut().is_some_and(Watch::goes_on) {
             return Ok(shown.status.into());
@@ -72,6 +90,7 @@ struct Status<'a> {
     default_url: bool,
     listed: Listed,
     grid: Grid,
+    was_answered: bool,
     has_warned: bool,
 }
 
@@ -95,8 +114,12 @@ impl Status<'_> {
             if let Some(fault) = self.view.needs().and_then(|side_key| refusal(&locks, side_key)) {
                 return Err(fault.clone().into());
             }
-            if !std::mem::replace(&mut self.has_warned, true) {
-                warn(&locks, self.default_url);
+            if !std::mem::replace(&mut self.was_answered, true) && self.default_url {
+                messages::no_redis_named();
+            }
+            if let Some(warning) = blind_spot(&locks).filter(|_| !self.has_warned) {
+                self.has_warned = true;
+                say(&warning);
             }
             let (mut text, status) = self.view.show(&locks, is_named, form, &mut self.grid)?;
             if status != ExitStatus::Success {
@@ -125,18 +148,14 @@ fn refusal(locks: &[Lock], side_key: SideKey) -> Option<&Fault> {
     refused.find(|(refused, _)| *refused == side_key).map(|(_, fault)| fault)
 }
 
-/// Says why the answer may be too good.
-fn warn(locks: &[Lock], default_url: bool) {
-    if default_url {
-        messages::no_redis_named();
-    }
+/// Why the answer may be too good.
+fn blind_spot(locks: &[Lock]) -> Option<String> {
     let unseen = [
         (SideKey::Last, "KEY:last, so failed runs"),
         (SideKey::Runs, "KEY:runs, so runs whose host has died"),
         (SideKey::Tick, "KEY:tick, so overdue runs"),
     ];
-    if let Some((fault, what)) = unseen.iter().find_map(|(key, what)| Some((refusal(locks, *key)?, what))) {
-        let hint = fault.hint.as_ref().map(|hint| format!("\n{}", messages::hint(hint)));
-        say(&format!("this user may not read {what} go unnoticed{}", hint.unwrap_or_default()));
-    }
+    let (fault, what) = unseen.iter().find_map(|(key, what)| Some((refusal(locks, *key)?, what)))?;
+    let hint = fault.hint.as_ref().map(|hint| format!("\n{}", messages::hint(hint)));
+    Some(format!("this user may not read {what} go unnoticed{}", hint.unwrap_or_default()))
 }

@@ -1,8 +1,11 @@
 //! `--watch`: the pause between two refreshes, the ways to end it, and a frame on a terminal.
 
-use super::screen::{Screen, cut};
+use super::screen::{Screen, Tone, cut};
+use super::view::Form;
 use crate::calendar;
 use crate::clock::BootTime;
+use crate::stderr::say;
+use crate::verbs::stdout::write;
 use anyhow::{Context, Result};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, Termios, tcgetattr, tcsetattr};
@@ -18,6 +21,9 @@ const EVERY: Duration = Duration::from_secs(1);
 /// How often the keyboard is looked at: no delay that a person notices.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// How long Redis may be away before `--watch` gives up, unless a person is watching.
+const OUTAGE: Duration = Duration::from_secs(10);
+
 pub(super) struct Watch {
     /// ^C is caught, so that `--watch` finishes its refresh and exits with the status of that.
     interrupts: Receiver<()>,
@@ -25,6 +31,8 @@ pub(super) struct Watch {
     reads_keys: bool,
     /// The terminal's modes before we changed them.
     modes: Option<Termios>,
+    /// Since when refreshes have been failing.
+    outage: Option<BootTime>,
 }
 
 impl Watch {
@@ -34,11 +42,29 @@ impl Watch {
             let _ = sender.try_send(());
         })
         .context("cannot receive signals")?;
-        Ok(Self { interrupts, reads_keys, modes: None })
+        Ok(Self { interrupts, reads_keys, modes: None, outage: None })
     }
 
-    /// Waits for the next refresh. Returns false after ^C or `q`.
+    /// Waits after a refresh that has succeeded. Returns false after ^C or `q`.
     pub(super) fn goes_on(&mut self) -> bool {
+        self.outage = None;
+        self.pause()
+    }
+
+    /// Says `why` a refresh has failed, and waits. Returns whether to try again.
+    pub(super) fn sits_out(&mut self, why: &str, form: Form) -> bool {
+        if let Form::Terminal(screen) = form {
+            // It replaces the table, which may be wrong by now.
+            return write(frame(screen, &screen.paint(Tone::Alarm, why)).as_bytes()).is_ok() && self.pause();
+        }
+        let since = *self.outage.get_or_insert_with(|| {
+            say(why);
+            BootTime::now()
+        });
+        BootTime::now() < since + OUTAGE && self.pause()
+    }
+
+    fn pause(&mut self) -> bool {
         let until = BootTime::now() + EVERY;
         while BootTime::now() < until {
             let has_keyboard = self.reads_keys && self.take_keyboard();
