@@ -130,9 +130,9 @@ fn any_has(answers: Answers<bool>, if_refused: bool) -> Result<bool, Fault> {
     Err(too_few_answers(answers))
 }
 
-/// Those of `keys` that a [`Search`] would find, or that are held. It takes no SCAN, and a few bytes for each.
+/// Those of `keys` that a [`Search`] would find. It takes no SCAN, and a few bytes for each.
 pub fn used(nodes: &mut Nodes, keys: Vec<Key>, interrupt: &mut dyn Interrupt) -> Result<Vec<Key>, Fault> {
-    const TRACES: [Option<SideKey>; 3] = [None, Some(SideKey::Fence), Some(SideKey::Last)];
+    const TRACES: [SideKey; 2] = [SideKey::Fence, SideKey::Last];
     let traces: Vec<_> = keys.iter().flat_map(|key| TRACES.map(|side_key| Trace { key, side_key })).collect();
     let answers = nodes.ask_each(&traces, BootTime::NEVER, interrupt)?;
     let found: Vec<_> = answers.into_iter().map(|one| any_has(one, false)).collect::<Result<_, _>>()?;

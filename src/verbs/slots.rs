@@ -16,6 +16,9 @@ const LIKELY_SLOTS: u32 = 10;
 /// For more locks than this, a SCAN costs less than probing all the slots that they may have.
 const MOST_PROBED: usize = 100;
 
+/// The slots of so many locks fit in one round trip.
+const PROBED_AT_ONCE: usize = 7;
+
 const LAST_RUN: Reading<'static> = Reading { side_keys: &[SideKey::Last], all_runs: false };
 
 /// What one slot tells of its lock.
@@ -111,55 +114,43 @@ pub(super) fn with_all_slots(
     listed: BTreeSet<Key>,
     interrupt: &mut dyn Interrupt,
 ) -> Result<BTreeSet<Key>, Fault> {
-    let mut told = BTreeMap::new();
-    let mut learn = |nodes: &mut Nodes, keys: Vec<Key>, interrupt: &mut dyn Interrupt| {
-        let found =
-            read(nodes, &keys, BootTime::NEVER, interrupt)?.into_iter().collect::<Result<Vec<_>, _>>()?;
-        told.extend(keys.into_iter().zip(found.iter().copied()));
-        Ok::<_, Fault>(found)
-    };
-    let of_exact = learn(nodes, exact.iter().cloned().collect(), interrupt)?;
-    let mut further = further_slots(nodes, exact.iter().zip(of_exact), interrupt)?;
+    // Reading comes first: it shows whether the side keys have the names of a cluster.
+    let mut keys: Vec<_> = exact.iter().cloned().collect();
+    let mut told = read(nodes, &keys, BootTime::NEVER, interrupt)?;
+    let mut further = further_slots(nodes, exact, interrupt)?;
     further.extend(listed);
-    learn(nodes, further.difference(exact).cloned().collect(), interrupt)?;
+    keys.extend(further.difference(exact).cloned());
+    told.extend(read(nodes, &keys[exact.len()..], BootTime::NEVER, interrupt)?);
     // Each slot's count matters, since some records may have been written before `--slots` was changed.
     let mut counts = BTreeMap::new();
-    for (key, told) in &told {
+    for (key, told) in keys.iter().zip(told) {
         let count = counts.entry(key.without_slot()).or_insert(0);
-        *count = told.slots().unwrap_or(0).clamp(*count, MOST_SLOTS);
+        *count = told?.slots().unwrap_or(0).clamp(*count, MOST_SLOTS);
     }
     let slots = counts.iter().flat_map(|(lock, count)| (1..=*count).map(|number| lock.slot(number)));
-    Ok(slots.chain(told.into_keys()).collect())
+    Ok(slots.chain(keys).collect())
 }
 
-/// The further slots that have been used of these locks, whose first slots have `told` this.
-fn further_slots<'a>(
+/// The further slots that have been used of these locks. The first slot does not tell: since `--slots` was raised, all
+/// runs may have taken others.
+fn further_slots(
     nodes: &mut Nodes,
-    told: impl Iterator<Item = (&'a Key, Told)>,
+    keys: &BTreeSet<Key>,
     interrupt: &mut dyn Interrupt,
 ) -> Result<BTreeSet<Key>, Fault> {
-    let slots = |lock: &Key, last| (2..=last).map(|number| lock.slot(number)).collect::<Vec<_>>();
-    let firsts = told.filter(|(key, _)| **key == key.without_slot());
-    // A run without a count had no slots, or was of an older release. The next few slots show which.
-    let (plain, open): (Vec<_>, Vec<_>) = firsts.partition(|(_, told)| matches!(told.run, Some((_, None))));
-    let next_few = plain.iter().flat_map(|(lock, _)| slots(lock, LIKELY_SLOTS)).collect();
-    let mut open: BTreeSet<Key> = open.into_iter().map(|(lock, _)| lock.clone()).collect();
-    open.extend(used(nodes, next_few, interrupt)?.iter().map(Key::without_slot));
-    if open.len() > MOST_PROBED {
+    let locks: Vec<_> = keys.iter().filter(|key| **key == key.without_slot()).collect();
+    if locks.len() > MOST_PROBED {
         match list(nodes, &[Pattern::new(b"*:slot:*")], interrupt) {
             Err(fault) if matches!(fault.kind, FaultKind::Denied(Denied::Command | Denied::NotOffered)) => {}
             listed => {
-                return Ok(listed?.into_iter().filter(|slot| open.contains(&slot.without_slot())).collect());
+                return Ok(listed?.into_iter().filter(|slot| keys.contains(&slot.without_slot())).collect());
             }
         }
     }
     let mut found = BTreeSet::new();
-    for locks in Vec::from_iter(open).chunks(5) {
-        found.extend(used(
-            nodes,
-            locks.iter().flat_map(|lock| slots(lock, MOST_SLOTS)).collect(),
-            interrupt,
-        )?);
+    for locks in locks.chunks(PROBED_AT_ONCE) {
+        let slots = locks.iter().flat_map(|lock| (2..=MOST_SLOTS).map(|number| lock.slot(number)));
+        found.extend(used(nodes, slots.collect(), interrupt)?);
     }
     Ok(found)
 }

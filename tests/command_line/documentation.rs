@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::{JobDir, Outcome, Run, Server, tools};
 
@@ -139,6 +140,9 @@ fn every_command_works_when_pasted() {
                 }
                 "" => {
                     for line in lines.lines().filter(|line| line.starts_with("ACL ")) {
+                        if line.contains("%R~") && !Flavour::Redis7.needed_to("have a user who only reads") {
+                            continue;
+                        }
                         reader.server.redis.send(&line.split_whitespace().collect::<Vec<_>>());
                     }
                 }

@@ -82,7 +82,7 @@ fn a_key_of_another_type_exits_76() {
 fn all_locks_are_found_among_many_other_keys() {
     let server = Server::start();
     // In batches: on a busy machine one script for all of them outlasts the client's timeout.
-    let keys = "for number = 1, 1000 do redis.call('SET', ARGV[1] .. number .. ARGV[2], number) end";
+    let keys = "for number = 1, 1000 do redis.call('SET', ARGV[1] .. number .. ARGV[2], '1798227771914299', 'EX', 600) end";
     (0..100).for_each(|part| server.redis.send(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
     let locks =
         "for number = 1, 1000 do redis.call('SET', 'lock-' .. number .. ':fence', ARGV[1], 'EX', 600) end";

@@ -66,6 +66,7 @@ fn exact_names_need_no_scan() {
     let far = Far::from(&server.socket());
     // A job in a far slot, of which the first slot knows nothing.
     server.redis.send(&["SET", "new:slot:34", r#"{"token":"another's"}"#, "EX", "60"]);
+    server.redis.send(&["SET", "new:slot:34:fence", "1798227771914299", "EX", "60"]);
     at(&far.url(), &["acquire", "-n", "--ttl", "1m", "job-1", "new"])
         .stderr_contains("'new:slot:34'")
         .expect_status(75);

@@ -270,10 +270,10 @@ fn a_signal_during_the_search_for_slots_releases_nothing() {
     let token = pause(&server, &["a", "b"]);
     let proxy = Proxy::on_socket(&server);
     proxy.set(Mode::HoldReplies);
-    let scans = server.redis.calls("scan");
+    let reads = server.redis.calls("eval");
     let mut release =
         Run::without_url(["release", "--url", proxy.url(), "--token", &token, "a", "b"]).spawn();
-    wait_until("the search has begun", SOON, || server.redis.calls("scan") > scans);
+    wait_until("the search has begun", SOON, || server.redis.calls("eval") > reads);
     release.signal(SIGTERM);
     release.finish().expect_signal(SIGTERM);
     stays("both locks are held", Duration::from_millis(500), || {

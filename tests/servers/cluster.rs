@@ -5,6 +5,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::cluster::Cluster;
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{KEY, SLEEPS};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Server, wait_until};
@@ -73,6 +74,9 @@ fn a_job_keeps_its_lock_when_the_hash_slot_migrates() {
 /// During a migration, a server that has only some of the lock's keys replies TRYAGAIN.
 #[test]
 fn acquire_and_release_retry_while_the_hash_slot_migrates() {
+    if !Flavour::Redis6_2.needed_to("count error replies") {
+        return;
+    }
     let cluster = Cluster::start(0);
     let (old, new) = (cluster.initial_master_of(KEY), (cluster.initial_master_of(KEY) + 1) % 3);
     let source = &cluster.servers[old].redis;

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use super::faults::refused;
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, sh};
 use crate::support::server;
 use crate::support::wait::SOON;
@@ -30,7 +31,7 @@ const ADMIN_LOGIN: &str = "AUTH administrator x";
 
 impl Refusal {
     fn check_each_phase(&self, server: &Server) {
-        server.redis.send(&["ACL", "SETUSER", "administrator", "on", ">x", "~*", "&*", "+@all"]);
+        server.redis.send(&["ACL", "SETUSER", "administrator", "on", ">x", "~*", "+@all"]);
         let mut admin = UnixStream::connect(server.socket()).expect("a connection");
         let mut send = |lines: &[&str]| send_commands(&mut admin, lines);
         send(&[ADMIN_LOGIN]);
@@ -107,6 +108,9 @@ fn a_replica_without_its_master_is_reported_in_each_phase() {
 
 #[test]
 fn a_lack_of_replicas_is_reported_in_each_phase() {
+    if !Flavour::Redis6_2.needed_to("apply min-replicas-to-write to scripts") {
+        return;
+    }
     let begin = &["CONFIG SET min-replicas-to-write 1"];
     Refusal { message: "NOREPLICAS", status: 69, begin, end: &["CONFIG SET min-replicas-to-write 0"] }
         .check_each_phase(&Server::start());

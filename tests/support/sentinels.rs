@@ -104,7 +104,7 @@ impl SentinelGroup {
             let _ = writeln!(settings, "sentinel auth-pass {MASTER} {password}");
         }
         if let Some(password) = sentinel_password {
-            let _ = writeln!(settings, "requirepass {password}\nsentinel sentinel-pass {password}");
+            let _ = writeln!(settings, "requirepass {password}");
         }
         let sentinel =
             |_| Sentinel::start(dir.path(), ("127.0.0.1", free_port()), &settings, sentinel_password);

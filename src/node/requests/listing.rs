@@ -104,10 +104,10 @@ impl Request for Expires<'_> {
     }
 }
 
-/// Whether a key of a slot exists: one of its side keys, or with `None` the slot itself.
+/// Whether a side key exists.
 pub struct Trace<'a> {
     pub key: &'a Key,
-    pub side_key: Option<SideKey>,
+    pub side_key: SideKey,
 }
 
 impl Request for Trace<'_> {
@@ -115,8 +115,7 @@ impl Request for Trace<'_> {
     const BATCH: usize = SMALL_BATCH;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let name = self.side_key.map(|side_key| names.name(self.key, side_key));
-        redis::cmd("PTTL").arg(name.as_deref().unwrap_or(self.key.as_bytes())).take()
+        redis::cmd("PTTL").arg(names.name(self.key, self.side_key)).take()
     }
 
     fn read(&self, reply: Value) -> Result<bool, Fault> {
