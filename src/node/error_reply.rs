@@ -76,7 +76,8 @@ fn code_of<'a>(code: &'a str, details: &'a str) -> &'a str {
     let inner = if code.starts_with("@user_script") {
         details.split_once(": ").map(|(_, text)| text)
     } else if code == "ERR" {
-        details.split("@user_script").nth(1).and_then(|rest| rest.split(": ").nth(1))
+        let behind = details.rsplit_once("@user_script").map(|(_, rest)| rest.trim_start_matches([':', ' ']));
+        behind.and_then(|rest| rest.split(": ").nth(1))
     } else {
         return code;
     };
@@ -162,7 +163,7 @@ mod tests {
         assert_eq!(code_of("ERR", wrapped), "NOREPLICAS");
         let wrapped =
             "Error running script (call to f_1): @user_script:4: @user_script: 4: -READONLY You can't write";
-        assert_eq!(code_of("ERR", wrapped), "ERR");
+        assert_eq!(code_of("ERR", wrapped), "READONLY");
         assert_eq!(code_of("ERR", "max number of clients reached"), "ERR");
         assert_eq!(
             code_of("@user_script:", "6: The user executing the script can't run this command"),

@@ -9,7 +9,8 @@ use crate::support::jobs::{KEY, write_executable};
 use crate::support::run::path_with_the_program;
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::server::has;
-use crate::support::{JobDir, Outcome, Proxy, Run, Server, dns, downloads};
+use crate::support::wait::SOON;
+use crate::support::{JobDir, Outcome, Proxy, Run, Server, dns, downloads, wait_until};
 
 /// A server that gives no reason for a warning.
 fn healthy() -> Server {
@@ -99,7 +100,12 @@ fn json_has_one_object_for_each_finding() {
 fn a_writable_replica_fails() {
     let master = Server::start_on_port(&[]);
     let settings = ["--replicaof", "127.0.0.1", &master.port().to_string(), "--replica-read-only", "no"];
+    master.redis.send(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     let replica = Server::start_with(&settings);
+    // Its first sync would wipe the trial lock out.
+    wait_until("it follows", SOON, || {
+        replica.redis.query::<String>(&["INFO"]).contains("master_link_status:up")
+    });
     check(&replica, &[])
         .stdout_contains("FAIL  role         ")
         .stdout_contains("a replica that can be written to")

@@ -6,7 +6,7 @@ use crate::support::cluster::Cluster;
 use crate::support::far::Far;
 use crate::support::flavour::Flavour;
 use crate::support::pty::Pty;
-use crate::support::{Outcome, Proxy, Run, Server};
+use crate::support::{Mode, Outcome, Proxy, Run, Server};
 
 /// Copies the records of one run to the locks `job-1` to `job-COUNT`.
 pub(super) fn fleet(server: &Server, count: usize) {
@@ -93,8 +93,9 @@ fn all_patterns_share_one_pass_over_the_keys() {
 
 #[test]
 fn watching_seldom_looks_for_new_names() {
-    let Some(server) = crowded(300_000) else { return };
-    let mut watch = Run::on(&server, ["status", "--watch"]).spawn();
+    let Some(server) = crowded(60_000) else { return };
+    let far = Far::from(&server.socket());
+    let mut watch = Run::without_url(["status", "--watch", "--url", &far.url()]).spawn();
     watch.wait_for_stdout("job-99\t");
     let scans = server.redis.calls("scan");
     crate::support::wait_until("two more frames", Duration::from_secs(20), || {
@@ -105,9 +106,11 @@ fn watching_seldom_looks_for_new_names() {
 
 #[test]
 fn a_long_search_shows_its_progress_and_completion_offers_what_it_has_found() {
-    let Some(server) = crowded(400_000) else { return };
-    let far = Far::from(&server.socket());
-    at(&far.url(), &["complete", "status", "job-"]).stdout_contains("job-").expect_status(0);
+    let Some(server) = crowded(60_000) else { return };
+    let far = Proxy::on_socket(&server);
+    far.set(Mode::Delay(Duration::from_millis(40)));
+    at(far.url(), &["complete", "status", "job-"]).stdout_contains("job-").expect_status(0);
+    far.set(Mode::Delay(Duration::from_millis(150)));
     let status = Run::without_url(["status"]).env("REDLOCK_RUN_URL", far.url()).env("TERM", "xterm");
     let mut terminal = Pty::spawn(status.into_command());
     terminal.read_until("looking for locks: about");

@@ -54,8 +54,13 @@ fn connect(mut client: UnixStream, mut server: UnixStream, answered: Arc<AtomicU
     let (before, trip) = (Arc::clone(&answered), Arc::clone(&asked));
     spawn(move || {
         let mut buffer = vec![0; 1 << 20];
+        let mut was_whole = true;
         while let Ok(length @ 1..) = from_client.read(&mut buffer) {
-            trip.store(before.load(SeqCst) + 1, SeqCst);
+            // A long pipeline comes in pieces, between which replies may arrive.
+            if was_whole && buffer[0] == b'*' {
+                trip.store(before.load(SeqCst) + 1, SeqCst);
+            }
+            was_whole = buffer[..length].ends_with(b"\r\n");
             let _ = server.write_all(&buffer[..length]);
         }
         let _ = server.shutdown(Shutdown::Write);
