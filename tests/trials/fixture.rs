@@ -221,7 +221,7 @@ fn wrapper_command(plan: &Plan, context: &Context, log: Option<&str>, marker: &s
     if plan.job.empty_env {
         words.extend(["env", "-i"].map(str::to_owned));
     }
-    let on_term = if plan.job.ignores_term { "ignore-term" } else { "default-term" };
+    let on_term = &format!("{:?}", plan.job.on_term);
     words.extend([&program, roles::JOB, marker, &context.owner, plan.job.shape, on_term].map(str::to_owned));
     if let Some(log) = log {
         let mut command = Command::new("sh");

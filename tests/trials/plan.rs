@@ -14,8 +14,17 @@ use crate::support::rng::Rng;
 pub(crate) struct Job {
     pub(crate) shape: &'static str,
     pub(crate) processes: usize,
-    pub(crate) ignores_term: bool,
+    pub(crate) on_term: OnTerm,
     pub(crate) empty_env: bool,
+}
+
+/// Which processes of a job survive TERM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnTerm {
+    AllEnd,
+    AllStay,
+    /// Only the leader ends, so that its end must not be taken for the job's.
+    OthersStay,
 }
 
 /// A trial.
@@ -210,14 +219,15 @@ fn draw_job(rng: &mut Rng) -> Job {
     let shapes =
         [("single", 1), ("tree", 4), ("daemon", 2), ("nested-daemons", 4), ("memory", 2), ("forking", 2)];
     let (shape, processes) = rng.one_of(&shapes);
-    Job { shape, processes, ignores_term: rng.chance(70), empty_env: rng.chance(30) }
+    let on_term = rng.one_of(&[OnTerm::AllEnd, OnTerm::AllStay, OnTerm::OthersStay]);
+    Job { shape, processes, on_term, empty_env: rng.chance(30) }
 }
 
 impl Job {
     /// Whether one TERM to the job's group and to the guard's children ends the whole job. That TERM does not
     /// reach a grandchild that has started its own session.
     pub(crate) fn ends_at_term(self) -> bool {
-        !self.ignores_term && self.shape != "nested-daemons"
+        self.on_term == OnTerm::AllEnd && self.shape != "nested-daemons"
     }
 }
 
@@ -228,11 +238,9 @@ impl fmt::Display for Plan {
         if let Some(limit) = self.time_limit {
             write!(f, ", time limit {limit:?}")?;
         }
-        write!(f, "; job {}", self.job.shape)?;
-        for (word, applies) in [("ignores TERM", self.job.ignores_term), ("env -i", self.job.empty_env)] {
-            if applies {
-                write!(f, ", {word}")?;
-            }
+        write!(f, "; job {}, at TERM {:?}", self.job.shape, self.job.on_term)?;
+        if self.job.empty_env {
+            write!(f, ", env -i")?;
         }
         if self.had_child {
             write!(f, "; the wrapper had a child before")?;

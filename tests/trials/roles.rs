@@ -6,6 +6,7 @@
 use std::io::Write as _;
 use std::os::fd::AsFd as _;
 use std::process::{Command, exit};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, hint, thread};
 
@@ -15,6 +16,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::wait;
 use nix::unistd::{ForkResult, fork, setsid};
 
+use crate::plan::OnTerm;
 use crate::support::Process;
 use crate::support::program::current_exe;
 
@@ -27,6 +29,8 @@ const OWNER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The lifetime of the children of a `forking` job.
 const SHORT_LIFE: Duration = Duration::from_millis(25);
+
+static CHILDREN_IGNORE_TERM: AtomicBool = AtomicBool::new(false);
 
 /// Identifies the trial program to its children, as `PID:START`.
 pub(crate) fn owner() -> String {
@@ -66,10 +70,11 @@ pub(crate) fn run_bystander(owner: &str, log: &str) -> ! {
 
 /// Runs as a job of the given shape (see `plan.rs`) until killed.
 pub(crate) fn run_job(owner: &str, shape: &str, on_term: &str) -> ! {
-    if on_term == "ignore-term" {
-        // SAFETY: SIG_IGN runs no code of ours.
-        unsafe { signal(Signal::SIGTERM, SigHandler::SigIgn) }.expect("to ignore SIGTERM");
+    let is = |kind: OnTerm| on_term == format!("{kind:?}");
+    if is(OnTerm::AllStay) {
+        ignore_term();
     }
+    CHILDREN_IGNORE_TERM.store(is(OnTerm::OthersStay), Ordering::Relaxed);
     match shape {
         "single" => sleep(owner),
         "tree" => tree(owner),
@@ -79,6 +84,11 @@ pub(crate) fn run_job(owner: &str, shape: &str, on_term: &str) -> ! {
         "forking" => forking(owner),
         other => panic!("unknown shape {other}"),
     }
+}
+
+fn ignore_term() {
+    // SAFETY: SIG_IGN runs no code of ours.
+    unsafe { signal(Signal::SIGTERM, SigHandler::SigIgn) }.expect("to ignore SIGTERM");
 }
 
 /// Sleeps until the trial program exits.
@@ -174,6 +184,9 @@ fn child(body: impl FnOnce()) {
     // SAFETY: in these roles the process has one thread.
     match unsafe { fork() }.expect("to fork") {
         ForkResult::Child => {
+            if CHILDREN_IGNORE_TERM.load(Ordering::Relaxed) {
+                ignore_term();
+            }
             body();
             exit(0)
         }
