@@ -307,3 +307,31 @@ fn old_and_new_programs_wake_each_other() {
         }
     }
 }
+
+#[test]
+fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
+    let releases = releases("an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure");
+    let knows_stop =
+        |old: &&Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains("stop KEY");
+    assert!(releases.is_empty() || releases.iter().any(|old| knows_stop(&old)));
+    for old in releases.iter().filter(knows_stop) {
+        let server = Server::start();
+        let run = |program: &Path, args: &[&str]| Run::of(program, args).env("REDLOCK_RUN_URL", server.url());
+        let script = "trap 'echo TERM' TERM; echo $$; while :; do sleep 600 & wait; done";
+        let mut holder =
+            run(&old.program, &["--key", KEY, "--ttl", "2s", "--kill-after", "0", "-c", script]).spawn();
+        holder.job();
+        let stop = run(PROGRAM.as_ref(), &["stop", "--force", "--wait", "1500ms", KEY]).finish();
+        stop.stderr_contains("takes --force for a plain stop").expect_status(75);
+        holder.wait_for_stdout("TERM\n");
+        let script = "trap 'exit 0' TERM; sleep 600 & wait";
+        let timed_out =
+            run(PROGRAM.as_ref(), &["--key", "slow", "--time-limit", "200ms", "-c", script]).finish();
+        timed_out.any_output().expect_status(124);
+        run(&old.program, &["status", "--failed", "slow"])
+            .finish()
+            .stdout_contains("124")
+            .any_output()
+            .expect_status(1);
+    }
+}

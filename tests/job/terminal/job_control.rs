@@ -23,6 +23,18 @@ fn a_background_process_of_the_job_survives_and_is_not_waited_for() {
     assert!(!terminal.dir.one("sleep").is_dead());
 }
 
+/// The wrapper has stopped along with the job, and must go on to release the lock.
+#[test]
+fn the_time_limit_ends_a_suspended_job_and_frees_its_lock() {
+    let mut terminal = Terminal::new();
+    let (wrapper, job) =
+        terminal.start_job("redlock-run --time-limit 2s --ttl 1m --key job sleep 600", "sleep");
+    terminal.bash.pty.write("\x1a");
+    until_stopped(&[&wrapper, &job]);
+    wait_until("the run is over", SOON, || job.is_dead() && wrapper.is_dead());
+    assert!(!terminal.server.redis.exists(KEY));
+}
+
 /// ^Z and `fg`, three times, then ^C.
 fn suspend_and_resume(options: &str) {
     let mut terminal = Terminal::new();
