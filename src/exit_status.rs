@@ -8,7 +8,7 @@ use crate::escape::escape;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ExitStatus {
-    /// A verb succeeded, or a run had nothing to do (`--once-per`, `--newest`).
+    /// A verb succeeded, or a run had nothing to do (its tick is done, or `--newest`).
     Success = 0,
     /// A verb's negative result: the lock is free, there is no history, or a check found a problem.
     Negative = 1,
@@ -20,7 +20,8 @@ pub enum ExitStatus {
     Bug = 70,
     /// The operating system refused something we cannot do without (fork, pipe, memory).
     System = 71,
-    /// Another run has the lock, and this one did not wait, or gave up. `--conflict-exit-code` changes it.
+    /// Another run has the lock, and this one did not wait, or gave up. `--conflict-exit-code` changes it. Or, with
+    /// `--schedule`, this tick's run has failed.
     Busy = 75,
     /// The key holds something other than a lock, or the server is not Redis.
     NotALock = 76,
@@ -45,7 +46,7 @@ pub enum Ending {
     Signal(i32),
 }
 
-/// With `--once-per`, a job exits with this status to leave the tick to another host.
+/// The job of a tick exits with this status to leave the tick to another host.
 pub const NOT_NOW: u8 = 75;
 
 impl From<ExitStatus> for Ending {

@@ -86,7 +86,7 @@ fn began(run: Option<&Holder>) -> u64 {
     since.map_or(0, millis)
 }
 
-/// How often a scheduled command runs.
+/// How often a scheduled command runs: guessed by `--once-per`, or known from `--schedule`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct LearnedSchedule {
     /// The period in milliseconds. Missing in records written by the second version.

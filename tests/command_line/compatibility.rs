@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal::SIGKILL;
 use serde_json::Value;
 
-use crate::support::jobs::{Gate, KEY, write_executable};
+use crate::support::jobs::{Gate, KEY, write_executable, zone_at_three};
 use crate::support::rng::Rng;
 use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
@@ -238,6 +238,13 @@ fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
                 "{ticks}"
             );
             assert_eq!(installed.job_dir.read("called"), "backup", "must run once: {ticks}");
+            let [earlier, later] = [first, second].map(|program| {
+                let ticks = if program == new { "--schedule '0 3 * * *'" } else { "--once-per 1d" };
+                format!("TZ={} {program} {ticks} -k job backup", zone_at_three())
+            });
+            let mixed = format!("{earlier} && {later} && {old} status job >/dev/null; [ $? = 1 ] && {later}");
+            assert_eq!(installed.run_fresh(&mixed).0, Some(0), "{mixed}");
+            assert_eq!(installed.job_dir.read("called"), "backup", "must run once: {mixed}");
             let nested = format!("{first} -n -k job {second} -n -k job load");
             assert_eq!(
                 installed.run_fresh(&nested),

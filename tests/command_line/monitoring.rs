@@ -81,7 +81,7 @@ fn the_slots_of_a_lock_are_monitored_as_one_lock() {
 fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
     let server = Server::start();
     let overdue = |args: &[&str]| status(&server, &[&["--overdue"], args].concat());
-    overdue(&[KEY]).stdout("job: no --once-per run is known\n").expect_status(1);
+    overdue(&[KEY]).stdout("job: no scheduled run is known\n").expect_status(1);
     sh(&server, &["--once-per", "1h"], "exit 3").finish().expect_status(3);
     // Backdate the last run, so that only the tick record decides whether the job is overdue.
     let last = server.redis.get("job:last").expect("a record");

@@ -49,7 +49,7 @@ fn too_old(lock: &Lock, max_age: Duration, must_be_known: bool) -> Option<String
 
 fn overdue(lock: &Lock) -> Option<String> {
     lock.slots.iter().find_map(|slot| match slot.due() {
-        None => lock.is_named.then(|| "no --once-per run is known".to_owned()),
+        None => lock.is_named.then(|| "no scheduled run is known".to_owned()),
         Some(Due { is_missed: false, .. }) => None,
         Some(Due { what: Step::Start, at, .. }) => Some(format!("was due {}", when(at))),
         Some(Due { what: Step::End, at, .. }) => Some(format!("was due to end {}", when(at))),
