@@ -204,7 +204,7 @@ fn pauses_after(before: &TickRecord, period: Period, requested_at: u64) -> Vec<(
 
 /// Whether the pause is one that a crontab line repeats every hour, as `*/7` does, and began at the minute of `time`.
 fn is_hourly_at((from, length): (u64, u64), time: u64, period: Period) -> bool {
-    let off = since(from.min(time / 1000 + HOUR) * 1000, time, HOUR * 1000);
+    let off = since(from.min(time / 1000 + HOUR).saturating_mul(1000), time, HOUR * 1000);
     length < HOUR && off.min(HOUR * 1000 - off) <= millis(period.apart()) + 1000
 }
 

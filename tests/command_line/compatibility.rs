@@ -342,3 +342,28 @@ fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
             .expect_status(1);
     }
 }
+
+#[test]
+fn old_programs_keep_a_run_without_an_end_and_take_no_time_limit_for_a_success() {
+    for release in releases("old_programs_keep_a_run_without_an_end") {
+        let server = Server::start();
+        let old =
+            |args: &[&str]| Run::of(&release.program, args).env("REDLOCK_RUN_URL", server.url()).finish();
+        let limited = sh(&server, &["--time-limit", "500ms"], "trap 'exit 0' TERM; sleep 600 & wait");
+        limited.finish().any_output().expect_status(124);
+        let run = holding(&server, &[]);
+        let has_start = || server.redis.get("job:runs").is_some_and(|runs| runs.contains(r#""begun""#));
+        wait_until("the start is recorded", SOON, has_start);
+        run.lose_host();
+        server.redis.send(&["DEL", KEY]);
+        let shown = old(&["status", KEY]).stdout_text();
+        assert!(shown.contains("free") && !shown.contains("ok,"), "{shown}");
+        old(&["--key", KEY, "--", "false"]).any_output().expect_status(1);
+        let history = Run::on(&server, ["status", "--history", KEY]).finish();
+        history.stdout_contains("no end\t").stdout_contains("timed out\t").expect_status(0);
+        Run::on(&server, ["status", "--max-age", "1h"])
+            .finish()
+            .stdout_contains("no success")
+            .expect_status(1);
+    }
+}

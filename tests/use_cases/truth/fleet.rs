@@ -49,9 +49,10 @@ impl Fleet {
 
     /// The exit status and the output of `status`.
     pub(super) fn status(&self, args: &[&str]) -> (i32, String) {
-        let outcome = self.run(&[&["status"], args].concat()).finish();
-        outcome.check(outcome.stderr.is_empty(), "no message");
-        (outcome.code().expect("a status"), outcome.stdout_text())
+        // Not `finish`, which searches /proc for leftovers: that would be most of the test's work.
+        let output = self.run(&[&["status"], args].concat()).into_command().output().expect("the program");
+        assert!(output.stderr.is_empty(), "{output:?}");
+        (output.status.code().expect("a status"), String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     pub(super) fn pass(&self, minutes: i64) {

@@ -25,10 +25,13 @@ fn variable(name: &str) -> Option<u32> {
 fn monitoring_agrees_with_the_jobs_own_log() {
     let (seed, only) = (variable("SEED").unwrap_or(1), variable("REDLOCK_HISTORY"));
     let (count, fates) = (only.map_or_else(|| trials(4), |_| 1), Mutex::new(BTreeMap::new()));
-    in_parallel(count, |number| {
-        for fate in history(seed, only.unwrap_or(number)) {
-            *fates.lock().expect("no panic").entry(fate).or_insert(0) += 1;
-        }
+    // Ten at a time, since a history mostly waits.
+    in_parallel(2, |odd| {
+        in_parallel((count + 1 - odd) / 2, |pair| {
+            for fate in history(seed, only.unwrap_or(pair * 2 + odd)) {
+                *fates.lock().expect("no panic").entry(fate).or_insert(0) += 1;
+            }
+        });
     });
     let fates = fates.into_inner().expect("no panic");
     println!("{count} histories, {} steps, no disagreement: {fates:#?}", fates.values().sum::<u32>());
