@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal::SIGKILL;
 use serde_json::Value;
 
-use crate::support::jobs::{Gate, KEY, write_executable, zone_at_three};
+use crate::support::jobs::{Gate, KEY, holding, sh, write_executable, zone_at_three};
 use crate::support::rng::Rng;
 use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
