@@ -11,11 +11,17 @@ use crate::stderr::{self, reason};
 use std::time::{Duration, SystemTime};
 
 pub fn holder(busy: &Busy) -> String {
+    if busy.occupant == Occupant::Nobody {
+        return "the first in line".to_owned();
+    }
     busy.occupant.holder().map_or_else(|| "another tool".to_owned(), Holder::describe)
 }
 
 /// Describes a busy lock: its holder, how long it has been held, and the note.
 pub fn held_by(key: &Key, busy: &Busy) -> String {
+    if busy.occupant == Occupant::Nobody {
+        return format!("lock {key} is free, but it is another's turn");
+    }
     let Some(run) = busy.occupant.holder() else {
         return format!("lock {key} is held by another tool");
     };
@@ -59,7 +65,8 @@ pub fn no_expiry(key: &Key, busy: &Busy) -> Option<String> {
         Some(_) => format!("if its owner is gone: redlock-run release --force {}", argument(key)),
         None => "if it is another application's data, choose another key".to_owned(),
     };
-    busy.expires_in.is_none().then(|| hint(&format!("it has no expiry; {advice}")))
+    (busy.expires_in.is_none() && busy.occupant != Occupant::Nobody)
+        .then(|| hint(&format!("it has no expiry; {advice}")))
 }
 
 /// Says that a newer run has started, by the record at the key `name`.
@@ -80,7 +87,8 @@ pub fn held(key: &Key, busy: &Busy) -> String {
     let fact = held_by(key, busy);
     match (busy.expires_in, no_expiry(key, busy)) {
         (Some(left), _) => format!("{fact}; it expires in {} unless renewed", show(left)),
-        (None, hint) => format!("{fact}\n{}", hint.unwrap_or_default()),
+        (None, Some(hint)) => format!("{fact}\n{hint}"),
+        (None, None) => fact,
     }
 }
 

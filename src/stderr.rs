@@ -11,6 +11,7 @@ use std::os::fd::AsFd;
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
+use unicode_width::UnicodeWidthStr;
 
 /// Distinguishes our lines from the job's.
 const PREFIX: &str = "redlock-run: ";
@@ -44,6 +45,18 @@ pub fn say(text: &str) {
 /// Shows a line that the next message overwrites (the state of a wait). Only for a terminal.
 pub fn show_transient(text: &str) {
     send(Item::Transient(format!("{PREFIX}{text}")));
+}
+
+/// Joins `fact` and `ending` for [`show_transient`]. If the terminal is too narrow for both, it is `fact` that is cut.
+pub fn fit_transient(fact: &str, ending: &str) -> String {
+    let width =
+        terminal_size::terminal_size_of(std::io::stderr()).map_or(usize::MAX, |(width, _)| width.0.into());
+    let room = width.saturating_sub(PREFIX.len() + ending.width());
+    if fact.width() <= room {
+        return format!("{fact}{ending}");
+    }
+    let fits = fact.char_indices().map(|(at, _)| &fact[..at]).take_while(|part| part.width() < room).last();
+    format!("{}…{ending}", fits.unwrap_or_default())
 }
 
 /// Removes the line that [`show_transient`] left.

@@ -149,6 +149,10 @@ pub struct RunArgs {
     #[arg(help_heading = LOCK, long, value_name = "N")]
     pub slots: Option<OsString>,
 
+    /// Share the lock with runs that say so too
+    #[arg(help_heading = LOCK, short, long, long_help = "Share the lock with runs that say so too, as readers. A run without it has the lock alone, and while it waits, later readers wait behind it. A reader gets no fencing token and leaves no record")]
+    pub shared: bool,
+
     /// Take the lock alone. This is the default; for flock's sake, also -e
     #[arg(help_heading = LOCK, short = 'x', long, short_alias = 'e')]
     pub exclusive: bool,

@@ -11,7 +11,7 @@ use crate::cli::{OutputArgs, RunArgs, incomplete};
 use crate::escape::quote;
 use crate::exit_status::{ExitStatus, contradiction, usage};
 use crate::lease::{
-    Condition, Fingerprint, Holder, OuterRuns, Schedule, ScheduledTick, SideKey, Timing, random_below, up_to,
+    Condition, Fingerprint, Holder, OuterRuns, Reader, Schedule, ScheduledTick, SideKey, Timing, up_to,
 };
 use crate::lock::LockOptions;
 use crate::node::Nodes;
@@ -40,7 +40,7 @@ pub struct RunConfig {
     pub delay: Duration,
     /// A hash of the command line, to compare it with the command that another host ran.
     pub fingerprint: Fingerprint,
-    /// False with `--no-trace`.
+    /// False with `--no-trace` and `--shared`.
     pub keeps_records: bool,
     /// Program and arguments. Leaked, because the job may need them until this process exits.
     pub argv: &'static [CString],
@@ -82,6 +82,17 @@ impl RunConfig {
         let holder = holder(&base_name(&command[0]), note.as_deref());
         let holder =
             Holder { slots: (slots > 1).then_some(slots), launches: launched_program(&command), ..holder };
+        if args.shared {
+            let others = [
+                ("--exclusive", args.exclusive),
+                ("--slots", args.slots.is_some()),
+                ("--once-per", args.once_per.is_some()),
+                ("--schedule", args.schedule.is_some()),
+                ("--newest", newest.is_some()),
+            ];
+            exclude("--shared", &others)?;
+            nodes.share_as(&Reader::who(&holder));
+        }
         let fingerprint = Fingerprint::of(&command.iter().map(|word| word.as_bytes()));
         let program = holder.launches.as_ref().unwrap_or(&holder.program);
         let script = ticks.condition.and_then(|_| script(&command, program));
@@ -102,7 +113,7 @@ impl RunConfig {
             ticks,
             delay,
             fingerprint,
-            keeps_records: !args.no_trace,
+            keeps_records: !args.no_trace && !args.shared,
             default_url,
             argv: argv.map_err(|_| usage("an argument contains a NUL byte"))?.leak(),
             conflict,
@@ -146,11 +157,10 @@ fn newest(args: &RunArgs) -> Result<Option<u64>> {
     newest_number(Some(text))
 }
 
-/// The index of the slot to try first: the outer run's, which this run may share, or else a random one to spread
-/// competing runs.
+/// The index of the slot to try first: the outer run's, which this run may share, or else the one with the line.
 fn first_slot(slots: u32) -> usize {
     let outer = variable("REDLOCK_RUN_SLOT").and_then(|slot| slot.to_str()?.parse().ok());
-    let slot = outer.filter(|slot| (1..=slots).contains(slot)).unwrap_or_else(|| random_below(slots) + 1);
+    let slot = outer.filter(|slot| (1..=slots).contains(slot)).unwrap_or(1);
     (slot - 1) as usize
 }
 

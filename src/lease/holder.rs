@@ -115,6 +115,11 @@ impl Holder {
         (&self.user_at_host, self.pid, &self.since)
     }
 
+    /// Whether this is what `readers.lua` writes in the place of a holder.
+    pub fn is_readers(&self) -> bool {
+        self.pid == 0 && self.program == "--shared"
+    }
+
     pub fn host(&self) -> &str {
         self.user_at_host.rsplit_once('@').map_or("", |(_, host)| host)
     }
@@ -132,6 +137,9 @@ impl Holder {
 
     /// The holder for messages: `ci@runner-7 (pid 4211, deploy.sh)`.
     pub fn describe(&self) -> String {
+        if self.is_readers() {
+            return "runs with --shared".to_owned();
+        }
         let holder = escape(self.user_at_host.as_bytes());
         format!("{holder} (pid {}, {})", self.pid, escape(self.job()))
     }

@@ -28,13 +28,13 @@ pub enum KeyError {
 /// Maximum length of a key, in bytes.
 const LONGEST: usize = 1024;
 
-/// Reserved suffixes that a number follows: the extra slots of `--slots`, and the wake-up list in a cluster, where the
-/// number selects the hash slot.
+/// Reserved suffixes that a number follows: the extra slots of `--slots`, and the lists that wake waiters: each has its own,
+/// and in a cluster a number selects the hash slot.
 const RESERVED_NUMBERED: [&str; 2] = [":slot:", ":wake:"];
 
-/// Suffixes reserved for future side keys. New side keys must use one of these, because users may already have locks
+/// Reserved for a future side key. A new side key must use it, because users may already have locks
 /// with any other suffix. (The first version deletes `:holds` on every run.)
-const SPARE: [&str; 2] = [":intent", ":holds"];
+const SPARE: [&str; 1] = [":holds"];
 
 /// An additional Redis key that belongs to the lock `K`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +51,14 @@ pub enum SideKey {
     Newest,
     /// `K:runs`, a string: the last completed runs. Lives 35 days.
     Runs,
+    /// `K:intent`, a sorted set: the line of waiters. Lives ten seconds after the last poll.
+    Line,
 }
 
 impl SideKey {
     /// All side keys.
-    pub const ALL: [Self; 6] = [Self::Wake, Self::Fence, Self::Last, Self::Tick, Self::Newest, Self::Runs];
+    pub const ALL: [Self; 7] =
+        [Self::Wake, Self::Fence, Self::Last, Self::Tick, Self::Newest, Self::Runs, Self::Line];
 
     /// Scripts identify a side key by the letter after the colon of its suffix, such as `w` for `:wake`.
     pub const fn letter(self) -> u8 {
@@ -70,6 +73,7 @@ impl SideKey {
             Self::Tick => ":tick",
             Self::Newest => ":newest",
             Self::Runs => ":runs",
+            Self::Line => ":intent",
         }
     }
 }

@@ -11,6 +11,8 @@ pub enum Occupant {
     Run(Holder),
     /// `redlock-run acquire`: there is no job, and nobody renews the lock.
     Acquire(Holder),
+    /// Runs with `--shared`. The holder stands for all of them.
+    Readers(Holder),
     /// A string that we have not written. Other lock libraries store their tokens so.
     OtherTool,
     /// A hash with an expiry, which is how Redisson stores a lock.
@@ -25,6 +27,7 @@ impl Occupant {
         match (kind, Holder::parse(value)) {
             ("none", _) => Self::Nobody,
             ("string", Some(holder)) if holder.program == Holder::ACQUIRE => Self::Acquire(holder),
+            ("string", Some(holder)) if holder.is_readers() => Self::Readers(holder),
             ("string", Some(holder)) => Self::Run(holder),
             ("string", None) => Self::OtherTool,
             ("hash", _) if expires_in.is_some() => Self::Redisson,
@@ -35,7 +38,7 @@ impl Occupant {
     /// Who has the lock, if that is redlock-run.
     pub const fn holder(&self) -> Option<&Holder> {
         match self {
-            Self::Run(holder) | Self::Acquire(holder) => Some(holder),
+            Self::Run(holder) | Self::Acquire(holder) | Self::Readers(holder) => Some(holder),
             Self::Nobody | Self::OtherTool | Self::Redisson | Self::Data(_) => None,
         }
     }

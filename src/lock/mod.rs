@@ -19,8 +19,17 @@
 //! [`release`](release()). The renewer never touches the job: it publishes each lease to the wrapper and the guard, and
 //! sends [`LeaseEvent`]s to the main thread.
 //!
-//! Waiters block on a list, to which a release pushes a *wake-up*. That wakes one waiter, which must still compete for
-//! the lock. A dead waiter, a lost wake-up or a holder that pushes none (another tool) costs one bounded pause.
+//! # Waiting
+//!
+//! Waiters stand in a line (`acquire/line.rs`), and each blocks on a list of its own, its *bell*. A release rings the
+//! first, and pushes a *wake-up* to a common list for one more waiter, which sees to it that the first comes. Whoever is
+//! woken must still acquire the lock: **the line can refuse an attempt, but never grants one**, so it may be lost at any
+//! time. A dead waiter, a lost wake-up or a holder that pushes none (another tool) costs one bounded pause.
+//!
+//! # Readers
+//!
+//! With `--shared`, the value lists a *share* for each reader, with the time at which it lapses (`readers.lua`). A share
+//! is taken, renewed and given back as a lock is, so all of the above holds for each reader.
 //!
 //! # Nested runs
 //!
@@ -43,6 +52,7 @@
 
 mod acquire;
 mod begin;
+mod bell;
 mod inspect;
 mod intervene;
 mod listing;

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub struct LockOptions {
     /// The lock's key, followed by the other slots of `--slots`. Any one of them is enough.
     pub slots: Vec<Key>,
-    /// The index of the slot to try first.
+    /// The index of the slot to try first: that of an outer run, which we may share, or else 0.
     pub first_slot: usize,
     pub timing: Timing,
     pub holder: Holder,

@@ -1,10 +1,13 @@
 //! Giving the lock back.
 
+use super::bell::ring_next;
 use super::retry::SHORTEST_TRY;
 use super::round::{fault_of, vote, votes_with};
 use crate::clock::BootTime;
 use crate::lease::{Backoff, Key, SideKey, Token, Votes};
-use crate::node::{Answer, Answers, Denied, Fault, FaultKind, Interrupt, Nodes, Release, RunRecords, pause};
+use crate::node::{
+    Answer, Answers, Denied, Fault, FaultKind, Freed, Interrupt, Nodes, Release, RunRecords, pause,
+};
 use std::time::Duration;
 
 /// Minimum time for retrying a release. It is short because the job is over and the caller is waiting.
@@ -42,19 +45,19 @@ impl Tally {
         Self(vec![Known::default(); nodes])
     }
 
-    fn ours(&self, index: usize, answer: Option<&Result<Answer<bool>, Fault>>) -> Option<bool> {
+    fn ours(&self, index: usize, answer: Option<&Result<Answer<Freed>, Fault>>) -> Option<bool> {
         let known = self.0[index];
         known.ours.or_else(|| Some(vote(answer?)? || known.maybe_done))
     }
 
     /// Whether the present try may end with these answers.
-    pub(super) fn is_decided(&self, answers: &Answers<bool>) -> bool {
+    pub(super) fn is_decided(&self, answers: &Answers<Freed>) -> bool {
         let votes = votes_with(answers, |index, answer| self.ours(index, answer));
         votes.outcome().is_some() || votes.open == 0
     }
 
     /// Adds the answers of a try. Returns what has become of the lock, or the fault for which to try again.
-    pub(super) fn add(&mut self, answers: Answers<bool>) -> Result<Released, Fault> {
+    pub(super) fn add(&mut self, answers: Answers<Freed>) -> Result<Released, Fault> {
         let (votes, mut faults) =
             (votes_with(&answers, |index, answer| self.ours(index, answer)), Vec::new());
         for (index, answer) in answers.into_iter().enumerate() {
@@ -117,6 +120,7 @@ pub fn release(
         if nodes.must_merge_clusters() {
             continue;
         }
+        ring_next(nodes, key, round.answers.iter().flatten().flatten().map(|answer| answer.reply.next));
         let fault = match tally.add(round.answers) {
             Ok(released) => {
                 nodes.linger(interrupt);

@@ -250,7 +250,8 @@ impl RenewerThread {
                 continue;
             }
             // Do not subscribe on a retry: subscribing may have caused the failure.
-            if failed == 0 {
+            // Nor as a reader: each renewal changes the key, and would notify all the others.
+            if failed == 0 && !nodes.is_reader() {
                 nodes.listen();
             }
             // A due renewal is never replaced by a check, or constant notifications would let the lease run out.

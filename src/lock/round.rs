@@ -4,7 +4,7 @@
 //! what it comes to: when answers differ, the missing one decides.
 
 use crate::lease::Votes;
-use crate::node::{Answer, Answers, Fault, FaultKind, Grant, Ownership, Repaired};
+use crate::node::{Answer, Answers, Fault, FaultKind, Freed, Grant, Ownership, Repaired};
 
 /// A reply that counts as a yes or a no.
 pub(super) trait Ballot {
@@ -14,6 +14,12 @@ pub(super) trait Ballot {
 impl Ballot for bool {
     fn is_yes(&self) -> bool {
         *self
+    }
+}
+
+impl Ballot for Freed {
+    fn is_yes(&self) -> bool {
+        self.was_ours
     }
 }
 

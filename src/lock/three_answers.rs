@@ -11,7 +11,7 @@ use super::release::{Released, Tally};
 use super::round::{decision, is_decided};
 use crate::clock::BootTime;
 use crate::lease::{Holder, Key, Occupant, OuterRuns};
-use crate::node::{Answer, Answers, Busy, Fault, Grant, Ownership, Repaired};
+use crate::node::{Answer, Answers, Busy, Fault, Freed, Grant, Ownership, Repaired};
 use std::fmt::Debug;
 use std::time::SystemTime;
 
@@ -112,7 +112,12 @@ fn a_release_lets_the_third_node_decide() {
         _ => Err(()),
     };
     let expected = |yes, no| if yes + no >= 2 { Ok(two_of_three(yes, no)) } else { Err(()) };
-    check(|yes| yes, |answers| Tally::new(3).is_decided(answers), outcome, expected);
+    check(
+        |was_ours| Freed { was_ours, next: None },
+        |answers| Tally::new(3).is_decided(answers),
+        outcome,
+        expected,
+    );
 }
 
 #[test]

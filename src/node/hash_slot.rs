@@ -15,6 +15,16 @@ pub fn side_key_in_cluster(key: &Key, side_key: SideKey) -> Vec<u8> {
     [&name, format!(":{number}").as_bytes()].concat()
 }
 
+/// The name of a waiter's bell in a cluster. Its number follows without a colon: only `K:wake:DIGITS` is reserved.
+pub(super) fn bell_in_cluster(key: &Key, name: Vec<u8>) -> Vec<u8> {
+    let wanted = hash_slot(key.as_bytes());
+    if hash_slot(&name) == wanted {
+        return name;
+    }
+    let number = first_number(checksum(0, &name), wanted);
+    [name, number.to_string().into_bytes()].concat()
+}
+
 /// The first number whose digits lead from the checksum `start` into the slot `wanted`. A listing needs thousands of
 /// these, so the last two digits are not searched but computed.
 fn first_number(start: u16, wanted: u16) -> usize {

@@ -47,10 +47,11 @@ pub use hash_slot::side_key_in_cluster;
 pub use interrupt::{Interrupt, Interrupted, Never, pause, pause_for};
 pub use nodes::{Answers, Nodes, Round};
 pub use requests::{
-    Acquire, AwaitRelease, BATCH, Begin, Beginning, Busy, Expires, Extend, Facts, FinishedTick, Found, Grant,
-    HandOver, Holders, INFO, Inspect, KeyNames, KeyState, MEMBERS, NEEDED, Ownership, Question, Reading,
-    Release, Repair, Repaired, Request, RunRecords, SCAN_PAGE, Scan, StopKind, StoppedTick, Trace, Woken,
-    YesNoRequest, delete_lock, erase, pass_on, put_back, request_stop, run_alone,
+    Acquire, AwaitRelease, BATCH, Begin, Beginning, Busy, Expires, Extend, FOR_THE_LINE, Facts, FinishedTick,
+    Found, Freed, Grant, HandOver, Holders, INFO, Inspect, KeyNames, KeyState, Leave, MEMBERS, NEEDED,
+    Ownership, Place, Question, Rank, Reading, Release, Repair, Repaired, Request, RunRecords, SCAN_PAGE,
+    Scan, StopKind, StoppedTick, Trace, Turn, Watcher, Woken, YesNoRequest, delete_lock, erase, put_back,
+    request_stop, ring, run_alone,
 };
 pub use sentinel::Sentinels;
 pub use topology::{TRY_WAIT, cluster_of, without_scan};

@@ -155,6 +155,15 @@ impl Nodes {
         self.nodes.iter_mut().for_each(|node| node.names.reads_only = reads_only);
     }
 
+    /// From now on the scripts take, renew and give back a share of the lock, for the reader with this name.
+    pub fn share_as(&mut self, reader: &str) {
+        self.nodes.iter_mut().for_each(|node| node.names.reader = Some(reader.to_owned()));
+    }
+
+    pub fn is_reader(&self) -> bool {
+        self.nodes.iter().any(|node| node.names.reader.is_some())
+    }
+
     /// Whether we may use this side key on a majority of the nodes.
     pub fn may_use(&self, side_key: SideKey) -> bool {
         self.nodes.iter().filter(|node| node.names.has(side_key)).count() >= Votes::majority(self.count())

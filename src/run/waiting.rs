@@ -10,7 +10,7 @@ use crate::lock::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 use crate::messages::{
     argument, fault, held, held_by, hint, holder, no_expiry, no_redis_named, outdated, status,
 };
-use crate::node::{Busy, Fault};
+use crate::node::{Busy, Fault, Rank};
 use crate::stderr::{self, say};
 use nix::unistd::{getpgrp, tcgetpgrp};
 use std::io::IsTerminal;
@@ -249,7 +249,13 @@ impl<'a> Waiting<'a> {
             WaitLimit::Limit(limit) => format!(" of {}", show(limit)),
             _ => String::new(),
         };
-        let text = format!("{}; waited {}{limit}", held_by(key, busy), show(self.waited()));
+        let place = if let Rank::At(rank) = busy.place.rank {
+            format!("{} in line, ", ordinal(rank))
+        } else {
+            String::new()
+        };
+        let (fact, ours) = (held_by(key, busy), format!("; {place}waited {}{limit}", show(self.waited())));
+        let text = if self.form == Form::Line { stderr::fit_transient(&fact, &ours) } else { fact + &ours };
         match no_expiry(key, busy) {
             Some(hint) if self.form == Form::Log => format!("{text}\n{hint}"),
             _ => text,
@@ -264,6 +270,18 @@ impl<'a> Waiting<'a> {
             .find(|at| waited < *at)
             .unwrap_or_else(|| Duration::from_secs((waited.as_secs() / 60 + 1) * 60))
     }
+}
+
+/// `1st`, `12th`, `23rd`
+fn ordinal(number: usize) -> String {
+    let ending = match (number % 100, number % 10) {
+        (11..=13, _) => "th",
+        (_, 1) => "st",
+        (_, 2) => "nd",
+        (_, 3) => "rd",
+        _ => "th",
+    };
+    format!("{number}{ending}")
 }
 
 /// Whether standard error is a terminal in which another program is in the foreground.

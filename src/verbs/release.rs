@@ -105,7 +105,7 @@ fn force(client: &mut Client, key: &Key) -> Result<ExitStatus> {
     let found = inspect(&mut client.nodes, key, &[], BootTime::NEVER, &mut client.signals)?;
     client.warn_of_default_url();
     match found.busy.occupant {
-        Occupant::Run(_) | Occupant::Acquire(_) | Occupant::OtherTool => {
+        Occupant::Run(_) | Occupant::Acquire(_) | Occupant::Readers(_) | Occupant::OtherTool => {
             say(&messages::held_by(key, &found.busy))
         }
         Occupant::Nobody if key.as_bytes().contains(&b'*') => return Err(usage(ONE_AT_A_TIME).into()),

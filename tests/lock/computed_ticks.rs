@@ -88,6 +88,7 @@ impl Fleet {
             outer_runs: &outer_runs,
             condition: Some(condition),
             age,
+            turn: redlock_run::node::Turn::New,
         };
         let (fencing, tick) =
             match self.nodes.ask_one(0, acquire, BootTime::NEVER, &mut Never).expect("no signal")? {

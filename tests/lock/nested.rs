@@ -6,7 +6,7 @@ use std::time::Duration;
 use redlock_run::clock::BootTime;
 use redlock_run::lease::{Holder, Key, OuterRuns, Token};
 use redlock_run::node::{
-    Access, Acquire, Address, Extend, Grant, Never, Nodes, Ownership, Release, Request, Timeouts,
+    Access, Acquire, Address, Extend, Grant, Never, Nodes, Ownership, Release, Request, Timeouts, Turn,
 };
 
 use crate::support::flavour::Flavour;
@@ -247,6 +247,7 @@ fn twenty_thousand_random_steps_match_a_model_of_the_lock() {
                     outer_runs: &outer_runs,
                     condition: None,
                     age: Duration::ZERO,
+                    turn: Turn::New,
                 };
                 let granted = send(&mut nodes, request);
                 let context = format!("seed {seed}, step {step}: {granted:?} of {lock:?}");
@@ -269,7 +270,8 @@ fn twenty_thousand_random_steps_match_a_model_of_the_lock() {
             60..95 => {
                 let undoes = rng.chance(20);
                 assert_eq!(
-                    send(&mut nodes, Release { key: &key, token: known_token, undoes, records: None }),
+                    send(&mut nodes, Release { key: &key, token: known_token, undoes, records: None })
+                        .was_ours,
                     holds,
                     "{lock:?}"
                 );

@@ -110,14 +110,6 @@ fn an_older_waiter_is_skipped_if_a_newer_run_starts_first() {
 }
 
 #[test]
-fn an_inner_run_uses_the_number_of_the_outer_run() {
-    let server = Server::start();
-    let inner = "redlock-run --key job --newest 1 -- echo inner";
-    sh(&server, &["--newest", "5"], inner).finish().stdout("inner\n").expect_status(0);
-    assert!(server.redis.query::<String>(&["GET", "job:newest"]).starts_with("{\"newest\":5,"));
-}
-
-#[test]
 fn invalid_numbers_and_option_combinations_are_rejected() {
     let server = Server::start();
     for number in ["", "1.5", "abc", "9007199254740992", "1 2"] {

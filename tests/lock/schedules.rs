@@ -9,7 +9,7 @@ use redlock_run::clock::BootTime;
 use redlock_run::lease::{
     Condition, Fingerprint, Holder, Key, LearnedSchedule, OuterRuns, Period, Tick, TickRecord,
 };
-use redlock_run::node::{Access, Acquire, Address, Grant, Never, Nodes, Release, Timeouts};
+use redlock_run::node::{Access, Acquire, Address, Grant, Never, Nodes, Release, Timeouts, Turn};
 
 use crate::support::jobs::{KEY, sh};
 use crate::support::rng::Rng;
@@ -267,6 +267,7 @@ fn the_script_decides_as_the_model_does() {
             outer_runs: &outer_runs,
             condition,
             age: Duration::ZERO,
+            turn: Turn::New,
         };
         let mut ask = |request| nodes.ask_one(0, request, BootTime::NEVER, &mut Never).expect("no interrupt");
         let tick = match ask(acquire).expect("a reply") {
@@ -276,7 +277,11 @@ fn the_script_decides_as_the_model_does() {
         };
         let release = Release { key: &key, token, undoes: false, records: None };
         assert!(
-            nodes.ask_one(0, release, BootTime::NEVER, &mut Never).expect("no interrupt").expect("a reply")
+            nodes
+                .ask_one(0, release, BootTime::NEVER, &mut Never)
+                .expect("no interrupt")
+                .expect("a reply")
+                .was_ours
         );
         // Shift back to simulated time, using the script's timestamp: it is a few milliseconds after `now`.
         Some(Tick {

@@ -1,5 +1,6 @@
 //! Taking the lock, waiting for it where the caller allows.
 
+mod line;
 pub(super) mod repair;
 mod slots;
 pub(super) mod verdict;
@@ -9,11 +10,12 @@ use super::options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 use super::retry::SHORTEST_TRY;
 use super::round::{is_decided, votes};
 use crate::clock::{BootTime, since_start};
-use crate::lease::{Backoff, Key, LockValue, Newest, SideKey, Token, up_to};
+use crate::lease::{Backoff, Key, LockValue, Newest, Occupant, SideKey, Token, up_to};
 use crate::node::{
-    Acquire, Busy, Denied, Fault, FaultKind, Interrupt, Interrupted, Never, Nodes, Release, Repair, Round,
-    pause, side_key_in_cluster,
+    Acquire, Busy, Denied, Fault, FaultKind, Interrupt, Interrupted, Never, Nodes, Rank, Release, Repair,
+    Round, Turn, pause, side_key_in_cluster,
 };
+use line::{Line, refusals};
 use repair::repair;
 use slots::SlotSearch;
 use std::time::{Duration, SystemTime};
@@ -50,6 +52,9 @@ pub struct Acquisition<'a> {
     started: BootTime,
     limit: BootTime,
     search: SlotSearch,
+    line: Line,
+    /// That of the current attempt.
+    turn: Turn,
     round: Round<Acquire<'a>>,
     /// The value that the current attempt stores.
     value: LockValue,
@@ -83,7 +88,9 @@ impl<'a> Acquisition<'a> {
         let value = options.holder.new_attempt(SystemTime::now());
         announce(value.token());
         let slot = options.first_slot;
-        let request = request(options, slot, &value, may_take);
+        let is_last = matches!(options.wait_limit, WaitLimit::Once | WaitLimit::Limit(Duration::ZERO));
+        let turn = if is_last { Turn::Last } else { Turn::New };
+        let request = request(options, slot, &value, may_take, &turn);
         let round = nodes.begin(request, limit.max(started + SHORTEST_TRY));
         Self {
             nodes,
@@ -91,7 +98,9 @@ impl<'a> Acquisition<'a> {
             announce,
             started,
             limit,
-            search: SlotSearch::new(options.slots.len(), slot),
+            search: SlotSearch::new(options.slots.len(), slot, None),
+            line: Line::new(),
+            turn,
             round,
             value,
             sent_at: started,
@@ -135,6 +144,15 @@ impl<'a> Acquisition<'a> {
         let answers = std::mem::take(&mut self.round.answers);
         self.answered |= answers.iter().any(|answer| matches!(answer, Some(Ok(_))));
         self.may_hold = may_hold(&answers);
+        if self.search.slot() == 0 {
+            self.line.hear(self.nodes, self.options.key(), &self.turn, &answers);
+        }
+        // If it is another's turn, the nodes need not agree on a holder. One that has the lock tells more than one without.
+        let is_behind = refusals(&answers).any(|(busy, _)| busy.place.is_behind());
+        let behind = refusals(&answers)
+            .filter(|_| is_behind)
+            .max_by_key(|(busy, _)| busy.occupant != Occupant::Nobody)
+            .map(|(busy, index)| (busy.clone(), index));
         let attempt = Attempt {
             value: &self.value,
             unconfirmed: &self.unconfirmed,
@@ -143,7 +161,12 @@ impl<'a> Acquisition<'a> {
             key: self.options.key(),
         };
         let waits = self.options.wait_limit != WaitLimit::Once || self.search.has_more();
-        match attempt.judge(answers) {
+        let verdict = match (attempt.judge(answers), behind) {
+            // Only the first in line asks again after a split vote.
+            (Verdict::MaybeBusy(..) | Verdict::Split(_), Some((busy, index))) => Verdict::Busy(busy, index),
+            (verdict, _) => verdict,
+        };
+        match verdict {
             Verdict::Won(won) => return self.hold(won, interrupt, report),
             Verdict::Busy(busy, index) => self.after_busy(busy, index, interrupt, report)?,
             Verdict::MaybeBusy(busy, index) if waits && self.waiter.has_lasted(&busy) => {
@@ -219,6 +242,17 @@ impl<'a> Acquisition<'a> {
             self.after_fault(late, interrupt, report)?;
             return Ok(None);
         }
+        if self.options.slots.len() > 1 || self.nodes.is_reader() {
+            // There may be room for the next in line, too.
+            self.line.leave(
+                self.nodes,
+                self.options.key(),
+                false,
+                lease.renew_at.min(BootTime::now() + CLEANUP_TIMEOUT),
+            );
+        } else {
+            self.line.step_out(self.nodes, self.options.key());
+        }
         let Won { fencing, joined, ticks, .. } = won;
         Ok(Some(Held { slot: self.search.slot(), value: self.value.clone(), lease, fencing, joined, ticks }))
     }
@@ -227,7 +261,13 @@ impl<'a> Acquisition<'a> {
         self.value = self.options.holder.new_attempt(SystemTime::now());
         (self.announce)(self.value.token());
         self.sent_at = BootTime::now();
-        let request = request(self.options, self.search.slot(), &self.value, self.may_take);
+        self.turn = match self.search.slot() {
+            _ if self.turn == Turn::Last => Turn::Last,
+            0 if self.sent_at >= self.limit => Turn::Last,
+            0 => self.line.turn(self.nodes, self.options, self.waiter.longest_pause(), self.search.freed()),
+            _ => Turn::New,
+        };
+        let request = request(self.options, self.search.slot(), &self.value, self.may_take, &self.turn);
         self.round = self.nodes.begin(request, self.answer_due());
         self.may_hold = true;
     }
@@ -242,16 +282,28 @@ impl<'a> Acquisition<'a> {
         self.waiter.has_asked();
         self.outage.reset();
         self.undo(self.started, interrupt)?;
-        let Some(busy) = self.search.was_busy(busy) else { return Ok(()) };
-        let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.limit;
+        // A newcomer tries no other slot while anybody waits.
+        let is_outside = self.line.place.rank == Rank::Outside && self.turn != Turn::Last;
+        let reserved = if is_outside { usize::MAX } else { self.line.place.reserved };
+        let Some(busy) = self.search.was_busy(busy, reserved) else { return Ok(()) };
+        let (busy, over) = (Busy { place: self.line.place.clone(), ..busy }, self.turn == Turn::Last);
+        self.search = SlotSearch::new(self.options.slots.len(), 0, None);
+        if !over && self.line.must_enter(self.nodes) {
+            self.last_seen = Some(NotAcquired::Busy(busy));
+            return Ok(());
+        }
         if over || !report(Progress::Busy(&busy)) {
             return Err(NotAcquired::Busy(busy));
         }
         self.last_seen = Some(NotAcquired::Busy(busy.clone()));
         let polled = self.waiter.polls;
         let (slots, behind) = (&self.options.slots, (&busy, index));
-        let slot = self.waiter.wait(self.nodes, slots, self.search.slot(), behind, self.limit, interrupt)?;
-        self.search = SlotSearch::new(slots.len(), slot);
+        let freed = self.waiter.wait(self.nodes, slots, self.line.ticket(), behind, self.limit, interrupt)?;
+        self.search = SlotSearch::new(slots.len(), 0, freed);
+        if std::mem::take(&mut self.waiter.has_no_bell) {
+            self.line.step_out(self.nodes, self.options.key());
+            self.line.do_without(self.nodes);
+        }
         if self.waiter.polls && !polled && !self.waiter.has_no_blpop {
             let in_cluster =
                 self.nodes.are_clusters().then(|| side_key_in_cluster(self.options.key(), SideKey::Wake));
@@ -302,6 +354,8 @@ impl<'a> Acquisition<'a> {
             return Err(seen.unwrap_or(NotAcquired::Fault(fault)));
         }
         self.last_seen = Some(NotAcquired::Fault(fault));
+        // Otherwise a waiter that reaches one node of three would block that node for good.
+        self.line.step_out(self.nodes, self.options.key());
         let until = self.retry_deadline().min(BootTime::now() + self.outage.pause());
         self.undo(until, interrupt)?;
         Ok(pause(until, interrupt)?)
@@ -323,12 +377,13 @@ impl<'a> Acquisition<'a> {
         Ok(())
     }
 
-    /// Gives up: undoes the current attempt, and passes on any wake-up that we may have consumed.
+    /// Gives up: undoes the current attempt, and leaves the line.
     pub fn leave(&mut self) {
         let limit = BootTime::now() + CLEANUP_TIMEOUT;
         let _ = self.undo(limit, &mut Never);
         self.nodes.linger(&mut Never);
-        self.waiter.leave(self.nodes, self.key(), limit);
+        let was_woken = self.waiter.may_be_woken && !self.waiter.polls;
+        self.line.leave(self.nodes, self.options.key(), was_woken, limit);
     }
 
     fn retry_deadline(&self) -> BootTime {
@@ -351,7 +406,13 @@ impl<'a> Acquisition<'a> {
     }
 }
 
-fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, may_take: bool) -> Acquire<'a> {
+fn request<'a>(
+    options: &'a LockOptions,
+    slot: usize,
+    value: &LockValue,
+    may_take: bool,
+    turn: &Turn,
+) -> Acquire<'a> {
     Acquire {
         key: &options.slots[slot],
         token: value.token(),
@@ -360,5 +421,6 @@ fn request<'a>(options: &'a LockOptions, slot: usize, value: &LockValue, may_tak
         outer_runs: &options.outer_runs,
         condition: options.condition,
         age: since_start(),
+        turn: turn.clone(),
     }
 }

@@ -1,41 +1,56 @@
 //! Which of a lock's slots an acquisition tries next.
+//!
+//! The slots have one line, at the first. So a pass asks there, and then tries those of the others that nobody ahead of us
+//! would take.
 
+use crate::lease::random_below;
 use crate::node::Busy;
 use std::time::Duration;
 
-/// One pass over the slots, from any of them on. A lock without `--slots` has one.
+/// One pass over the slots. A lock without `--slots` has one.
 pub(super) struct SlotSearch {
     count: usize,
-    /// The index of the slot that is being tried.
+    /// The index of the slot that is being tried, then those that follow, the next one last.
     slot: usize,
-    /// How many others have not been tried in this pass.
-    untried: usize,
+    untried: Vec<usize>,
+    /// A slot that is likely to be free.
+    freed: Option<usize>,
     /// Of the busy slots of this pass, the one that expires first.
     soonest: Option<Busy>,
 }
 
 impl SlotSearch {
-    pub(super) const fn new(count: usize, first: usize) -> Self {
-        Self { count, slot: first, untried: count - 1, soonest: None }
+    /// Begins at `first`, which is another than 0 only for a run that may share that slot with an outer run.
+    pub(super) fn new(count: usize, first: usize, freed: Option<usize>) -> Self {
+        Self { count, slot: first, untried: Vec::from_iter((first != 0).then_some(0)), freed, soonest: None }
     }
 
     pub(super) const fn slot(&self) -> usize {
         self.slot
     }
 
-    pub(super) const fn has_more(&self) -> bool {
-        self.untried > 0
+    pub(super) const fn freed(&self) -> Option<usize> {
+        self.freed
     }
 
-    /// Goes on to the next slot. After the last one, returns the holder whose lock expires first.
-    pub(super) fn was_busy(&mut self, busy: Busy) -> Option<Busy> {
+    pub(super) const fn has_more(&self) -> bool {
+        !self.untried.is_empty() || self.slot == 0 && self.count > 1
+    }
+
+    /// Goes on to the next slot, leaving out the first `reserved`. After the last, returns the holder whose lock expires
+    /// first.
+    pub(super) fn was_busy(&mut self, busy: Busy, reserved: usize) -> Option<Busy> {
+        if self.slot == 0 {
+            self.untried = (reserved.max(1)..self.count).collect();
+            // From a random one on: in a fixed order, each run would ask for all slots that are held.
+            let start = random_below(u32::try_from(self.untried.len()).unwrap_or(1).max(1));
+            self.untried.rotate_left(start as usize);
+            self.untried.sort_by_key(|slot| Some(*slot) == self.freed);
+        }
         let ends_in = |busy: &Busy| busy.expires_in.unwrap_or(Duration::MAX);
         let soonest = self.soonest.take().filter(|sooner| ends_in(sooner) < ends_in(&busy)).unwrap_or(busy);
-        if !self.has_more() {
-            return Some(soonest);
-        }
-        (self.slot, self.untried, self.soonest) =
-            ((self.slot + 1) % self.count, self.untried - 1, Some(soonest));
+        let Some(next) = self.untried.pop() else { return Some(soonest) };
+        (self.slot, self.soonest) = (next, Some(soonest));
         None
     }
 }
@@ -44,15 +59,23 @@ impl SlotSearch {
 mod tests {
     use super::{Busy, Duration, SlotSearch};
 
-    #[test]
-    fn a_pass_tries_each_slot_once_and_names_the_one_that_expires_first() {
-        let busy =
-            |seconds: Option<u64>| Busy { expires_in: seconds.map(Duration::from_secs), ..Busy::NOBODY };
-        let mut search = SlotSearch::new(3, 2);
-        for (slot, seconds, result) in
-            [(2, None, None), (0, Some(4), None), (1, Some(9), Some(busy(Some(4))))]
-        {
-            assert_eq!((search.slot(), search.was_busy(busy(seconds))), (slot, result));
+    fn pass(mut search: SlotSearch, reserved: usize) -> (Vec<usize>, Option<Duration>) {
+        let mut tried = Vec::new();
+        loop {
+            tried.push(search.slot());
+            let expires_in = (search.slot() > 0).then(|| Duration::from_secs(search.slot() as u64));
+            if let Some(soonest) = search.was_busy(Busy { expires_in, ..Busy::NOBODY }, reserved) {
+                return (tried, soonest.expires_in);
+            }
         }
+    }
+
+    #[test]
+    fn a_pass_asks_at_the_line_then_for_the_freed_slot_and_leaves_reserved_ones_out() {
+        let seconds = |count| Some(Duration::from_secs(count));
+        assert_eq!(pass(SlotSearch::new(3, 0, Some(2)), 0), (vec![0, 2, 1], seconds(1)));
+        assert_eq!(pass(SlotSearch::new(3, 0, Some(1)), 2), (vec![0, 2], seconds(2)));
+        assert_eq!(pass(SlotSearch::new(3, 0, None), 3), (vec![0], None));
+        assert_eq!(pass(SlotSearch::new(2, 1, None), 2), (vec![1, 0], seconds(1)));
     }
 }

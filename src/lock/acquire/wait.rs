@@ -1,10 +1,9 @@
 //! Waits until the lock may be free: until a release wakes us or a timeout passes.
 
 use crate::clock::BootTime;
-use crate::lease::{Backoff, Key, SideKey, jitter};
+use crate::lease::{Backoff, Key, Occupant, SideKey, Ticket, jitter};
 use crate::node::{
-    AwaitRelease, Busy, Denied, FaultKind, Interrupt, Interrupted, Never, Nodes, Woken, pass_on, pause,
-    put_back,
+    AwaitRelease, Busy, Denied, FaultKind, Interrupt, Interrupted, Nodes, Woken, pause, put_back,
 };
 use std::time::Duration;
 
@@ -21,8 +20,8 @@ const CAPS: [(Duration, Duration); 2] =
 /// The cap after all of [`CAPS`].
 const LONGEST_CAP: Duration = Duration::from_secs(5);
 
-/// How often to retry the other slots when BLPOP can watch only one.
-const OTHER_SLOTS_EVERY: Duration = Duration::from_secs(1);
+/// How often to ask if no wake-up may come: behind readers, and for the slots that BLPOP cannot watch.
+const HURRIED: Duration = Duration::from_secs(1);
 
 /// A run that loses a split vote usually removes its value within this time, unless it is waiting for a hung node.
 const UNDONE_WITHIN: Duration = Duration::from_millis(100);
@@ -30,25 +29,37 @@ const UNDONE_WITHIN: Duration = Duration::from_millis(100);
 pub(super) struct Waiter {
     started: BootTime,
     polling: Backoff,
-    /// The index of the node from which we may have consumed a wake-up that no attempt has used yet.
-    woken_at: Option<usize>,
+    /// We may have consumed a wake-up that no attempt has used yet.
+    pub(super) may_be_woken: bool,
+    /// The last holder that we saw frees the lock, or a place in it, without waking anybody.
+    is_hurried: bool,
     /// The lock last passed to [`Self::has_lasted`], and when it was first seen.
     seen: Option<(Busy, BootTime)>,
     /// No release can wake us.
     pub(super) polls: bool,
     /// The server or its proxy lacks BLPOP. The user cannot fix that, so no warning is printed.
     pub(super) has_no_blpop: bool,
+    pub(super) has_no_bell: bool,
 }
 
 impl Waiter {
     pub(super) const fn new(started: BootTime) -> Self {
         let polling = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-        Self { started, polling, woken_at: None, seen: None, polls: false, has_no_blpop: false }
+        Self {
+            started,
+            polling,
+            may_be_woken: false,
+            is_hurried: false,
+            seen: None,
+            polls: false,
+            has_no_blpop: false,
+            has_no_bell: false,
+        }
     }
 
     /// An attempt has made use of the wake-up, if there was one.
     pub(super) const fn has_asked(&mut self) {
-        self.woken_at = None;
+        self.may_be_woken = false;
     }
 
     /// Whether we have seen this value for so long that it is probably a held lock, not a competing attempt.
@@ -58,22 +69,33 @@ impl Waiter {
         BootTime::now() >= *since + UNDONE_WITHIN
     }
 
-    /// Waits for the release of `busy`, which the node at `index` reported, at most until `limit`. Returns the slot to
-    /// try next: the released one, or else `slot`. The lock may still be busy.
+    /// Waits for the release of `busy`, which the node at `index` reported, or for the bell of `ticket`; at most until
+    /// `limit`. Returns the slot that was released, if one was. The lock may still be busy.
     pub(super) fn wait(
         &mut self,
         nodes: &mut Nodes,
         slots: &[Key],
-        slot: usize,
+        ticket: Option<Ticket>,
         (busy, index): (&Busy, usize),
         limit: BootTime,
         interrupt: &mut dyn Interrupt,
-    ) -> Result<usize, Interrupted> {
+    ) -> Result<Option<usize>, Interrupted> {
         let now = BootTime::now();
         self.polls |= !busy.wakes || !nodes.may_use(SideKey::Wake);
         // Another tool's release leaves no wake-up.
-        let can_be_woken = !self.polls && busy.occupant.holder().is_some();
-        let mut longest = if can_be_woken { jitter(self.cap(now)) } else { self.polling.pause() };
+        let is_foreign = busy.occupant != Occupant::Nobody && busy.occupant.holder().is_none();
+        let promised = self.longest_pause();
+        // In a cluster the slots are on different servers, and BLPOP can watch only one.
+        let watched = if nodes.are_clusters() { &slots[..1] } else { slots };
+        self.is_hurried = self.polls
+            || is_foreign
+            || watched.len() < slots.len()
+            || matches!(busy.occupant, Occupant::Readers(_));
+        let mut longest = if self.polls || is_foreign { self.polling.pause() } else { jitter(self.cap(now)) };
+        longest = longest
+            .min(promised)
+            .min(self.longest_pause())
+            .min(busy.place.call_ends_in.unwrap_or(Duration::MAX));
         if let Some(left) = busy.expires_in {
             longest = longest.min(left + Duration::from_millis(5));
         }
@@ -83,40 +105,37 @@ impl Waiter {
             longest = longest.min(first + Duration::from_millis(1));
         }
         let mut until = now + longest;
-        if can_be_woken {
-            // In a cluster the `--slots` keys are on different servers; BLPOP can watch only one.
-            let one = nodes.are_clusters() && slots.len() > 1;
-            let (first, watched, longest) = if one {
-                (slot, &slots[slot..=slot], longest.min(OTHER_SLOTS_EVERY))
-            } else {
-                (0, slots, longest)
-            };
-            match self.sleep_until_woken(nodes, watched, longest, index, interrupt)? {
+        if !self.polls && (!is_foreign || ticket.is_some()) {
+            let request =
+                AwaitRelease { slots: watched, bell: ticket.map(|ticket| (&slots[0], ticket)), longest };
+            match self.sleep_until_woken(nodes, request, index, interrupt)? {
                 Slept::Enough(woken) => {
-                    self.polling.reset();
-                    return Ok(woken.map_or(slot, |woken| first + woken));
+                    if !is_foreign {
+                        self.polling.reset();
+                    }
+                    return Ok(woken);
                 }
                 Slept::TooShort => until = until.min(BootTime::now() + self.polling.pause()),
             }
         }
         pause(until, interrupt)?;
-        Ok(slot)
+        Ok(None)
     }
 
-    /// Waits at one node for a release of these slots.
     fn sleep_until_woken(
         &mut self,
         nodes: &mut Nodes,
-        slots: &[Key],
-        longest: Duration,
+        request: AwaitRelease<'_>,
         index: usize,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Slept, Interrupted> {
+        let AwaitRelease { slots, bell, longest } = request;
         let began = BootTime::now();
-        self.woken_at = Some(index);
+        self.may_be_woken = true;
         let limit = began + longest + LATE;
-        Ok(match nodes.ask_one(index, AwaitRelease { slots, longest }, limit, interrupt)? {
+        Ok(match nodes.ask_one(index, request, limit, interrupt)? {
             Ok(Woken::At(slot)) => Slept::Enough(Some(slot)),
+            Ok(Woken::Rung) => Slept::Enough(None),
             // Check the elapsed time: some proxies reply to BLPOP at once with nil.
             Ok(Woken::No) if BootTime::now().after(began) >= longest / 2 => Slept::Enough(None),
             Ok(Woken::No) => Slept::TooShort,
@@ -126,6 +145,11 @@ impl Waiter {
                 let _ = nodes.ask_one(index, request, BootTime::now() + LATE, interrupt)?;
                 Slept::TooShort
             }
+            // This user may not use the bell, and so could not answer a call.
+            Err(fault) if fault.kind == FaultKind::Denied(Denied::Key) && bell.is_some() => {
+                self.has_no_bell = true;
+                Slept::Enough(None)
+            }
             Err(fault) => {
                 self.polls |= !fault.kind.is_temporary();
                 self.has_no_blpop = fault.kind == FaultKind::Denied(Denied::NotOffered);
@@ -134,11 +158,9 @@ impl Waiter {
         })
     }
 
-    /// Passes a wake-up that we may have consumed on to another waiter.
-    pub(super) fn leave(&self, nodes: &mut Nodes, key: &Key, limit: BootTime) {
-        if let Some(index) = self.woken_at.filter(|_| !self.polls) {
-            let _ = nodes.ask_one(index, pass_on(key), limit, &mut Never);
-        }
+    /// The longest that the next wait may last.
+    pub(super) fn longest_pause(&self) -> Duration {
+        if self.is_hurried { HURRIED } else { self.cap(BootTime::now() + HURRIED) * 5 / 4 }
     }
 
     fn cap(&self, now: BootTime) -> Duration {
@@ -148,7 +170,7 @@ impl Waiter {
 }
 
 enum Slept {
-    /// The watched slot with this index was released, or (`None`) BLPOP timed out.
+    /// The watched slot with this index was released, or (`None`) our bell rang or BLPOP timed out.
     Enough(Option<usize>),
     /// BLPOP failed or returned early. The caller must pause to avoid a busy loop.
     TooShort,

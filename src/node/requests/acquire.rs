@@ -1,7 +1,10 @@
 //! Taking a lock.
 
 use super::inspect::Busy;
-use super::script::{ACQUIRE, CONDITIONS, KeyNames, LEASE, call, tokens};
+use super::line::{Place, Turn};
+use super::script::{
+    ACQUIRE, CONDITIONS, GATE, KeyNames, LEASE, LINE, READERS, TAKE, TAKE_SHARE, call, tokens,
+};
 use super::{Request, TO_HOLD, text, worded};
 use crate::calendar::in_utc;
 use crate::duration::millis;
@@ -26,17 +29,24 @@ pub struct Acquire<'a> {
     pub condition: Option<Condition>,
     /// The time since the run was requested, which decides its tick.
     pub age: Duration,
+    pub turn: Turn,
 }
 
 impl Request for Acquire<'_> {
     type Reply = Grant;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let mut wanted = vec![SideKey::Wake, SideKey::Fence];
+        let mut wanted = vec![SideKey::Wake, SideKey::Fence, SideKey::Line];
         wanted.extend(self.condition.map(Condition::side_key));
-        let script = [LEASE, if self.condition.is_some() { CONDITIONS } else { b"" }, ACQUIRE];
+        let conditions = if self.condition.is_some() { CONDITIONS } else { b"" };
+        let stand = if let Turn::InLine { .. } = self.turn { LINE } else { GATE };
+        let [readers, take] = if names.reader.is_some() { [READERS, TAKE_SHARE] } else { [b"", TAKE] };
+        let mode = names.reader.as_ref().map_or_else(|| "alone".to_owned(), |who| format!("shared:{who}"));
+        let script = [LEASE, conditions, readers, stand, ACQUIRE, take];
         let mut cmd = call(&script, self.key, &tokens(self.token, self.outer_runs), &wanted, names);
-        cmd.arg(millis(self.ttl)).arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
+        // One word, since a plain request has no room for more.
+        cmd.arg(format!("{} {mode} {}", millis(self.ttl), self.turn))
+            .arg(self.value.as_ref().map_or(&b""[..], LockValue::text));
         match self.condition {
             Some(Condition::Schedule(tick)) => {
                 let [age, near, lead] = [self.age, tick.near(), tick.lead()].map(millis);
@@ -67,12 +77,15 @@ impl Request for Acquire<'_> {
             (b"joined", [token]) => {
                 Token::parse(&text(token)?).map(Grant::Joined).ok_or_else(Fault::unexpected)
             }
-            (b"busy", [kind, Value::Int(pttl), Value::BulkString(value), Value::Int(wakes)]) => {
-                match Busy::read(kind, *pttl, value)? {
-                    Busy { occupant: Occupant::Data(kind), .. } => Err(Fault::not_a_lock(self.key, &kind)),
-                    busy => Ok(Grant::Busy(Busy { wakes: *wakes == 1, ..busy })),
+            (
+                b"busy",
+                [kind, Value::Int(pttl), Value::BulkString(value), Value::Int(wakes), Value::Int(now), place],
+            ) => match Busy::read(kind, *pttl, value)? {
+                Busy { occupant: Occupant::Data(kind), .. } => Err(Fault::not_a_lock(self.key, &kind)),
+                busy => {
+                    Ok(Grant::Busy(Busy { wakes: *wakes == 1, place: Place::read(place, *now)?, ..busy }))
                 }
-            }
+            },
             (b"nested", []) => {
                 let text = format!(
                     "--schedule cannot record its tick under lock {}, which this run shares",
@@ -80,6 +93,14 @@ impl Request for Acquire<'_> {
                 );
                 let hint = "give --schedule to the outer run, or give this one a key of its own";
                 Err(Fault::new(FaultKind::Misconfigured, text).with_hint(hint))
+            }
+            (b"inside a reader", []) => {
+                let text = format!(
+                    "a run around this one shares lock {}, so this one cannot have it alone",
+                    self.key
+                );
+                Err(Fault::new(FaultKind::Misconfigured, text)
+                    .with_hint("add --shared here, or leave it out there"))
             }
             (b"ahead", [Value::Int(now)]) => {
                 let Some(Condition::Schedule(tick)) = self.condition else { return Err(Fault::unexpected()) };

@@ -1,6 +1,8 @@
 //! Keeping a lock.
 
-use super::script::{EXTEND, HAND_OVER, KeyNames, LEASE, REPAIR, STORE, call, json, tokens};
+use super::script::{
+    EXTEND, HAND_OVER, KeyNames, LEASE, READERS, REPAIR, REPAIR_SHARE, STORE, call, json, tokens,
+};
 use super::{Request, StopKind, TO_HOLD, text};
 use crate::duration::millis;
 use crate::lease::{Key, LockValue, Newest, OuterRuns, SideKey, Token};
@@ -22,8 +24,10 @@ impl Request for Extend<'_> {
     type Reply = Ownership;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        call(&[LEASE, EXTEND], self.key, &tokens(self.token, self.outer_runs), &[], names)
+        let readers = if names.reader.is_some() { READERS } else { b"" };
+        call(&[LEASE, readers, EXTEND], self.key, &tokens(self.token, self.outer_runs), &[], names)
             .arg(millis(self.ttl))
+            .arg(names.reader.as_ref().map(|_| "reader"))
             .take()
     }
 
@@ -94,6 +98,12 @@ impl Request for Repair<'_> {
     type Reply = Repaired;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+        if let Some(who) = &names.reader {
+            return call(&[READERS, REPAIR_SHARE], self.key, &self.token.to_string(), &[], names)
+                .arg(millis(self.ttl))
+                .arg(who)
+                .take();
+        }
         let mut wanted = Vec::from_iter(self.fencing.map(|_| SideKey::Fence));
         wanted.extend(self.newest.map(|_| SideKey::Newest));
         let mut cmd = call(&[LEASE, STORE, REPAIR], self.key, &self.token.to_string(), &wanted, names);

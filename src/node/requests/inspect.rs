@@ -1,5 +1,6 @@
 //! Who has a lock.
 
+use super::line::Place;
 use super::script::{INSPECT, KeyNames, call};
 use super::{Question, Request, TO_INSPECT, YesNoRequest, left, text};
 use crate::lease::{History, Key, Newest, Occupant, Record, SideKey, TickRecord};
@@ -18,12 +19,19 @@ pub struct Busy {
     pub expires_in: Option<Duration>,
     /// Whether the release can wake a waiter. It cannot if another application uses the key of the wake-ups.
     pub wakes: bool,
+    /// Where the attempt that was refused stands in line. The key may be absent while it is another's turn.
+    pub place: Place,
 }
 
 impl Busy {
     /// An absent key.
-    pub const NOBODY: Self =
-        Self { occupant: Occupant::Nobody, value: Vec::new(), expires_in: None, wakes: false };
+    pub const NOBODY: Self = Self {
+        occupant: Occupant::Nobody,
+        value: Vec::new(),
+        expires_in: None,
+        wakes: false,
+        place: Place::NO_LINE,
+    };
 
     /// Whether `other`, from another node, shows the same lock. The values of our own may differ in more than that: a
     /// node may have missed a request to stop, or the end of an outer run.
@@ -40,7 +48,7 @@ impl Busy {
     pub(super) fn read(kind: &Value, pttl: i64, value: &[u8]) -> Result<Self, Fault> {
         let expires_in = left(pttl);
         let occupant = Occupant::new(&text(kind)?, value, expires_in);
-        Ok(Self { occupant, value: value.to_vec(), expires_in, wakes: false })
+        Ok(Self { occupant, value: value.to_vec(), expires_in, ..Self::NOBODY })
     }
 }
 

@@ -5,7 +5,7 @@
 //! | `acquire`, `hold`, `release` | taking a lock, keeping it, giving it back |
 //! | `begin` | recording the start of a run |
 //! | `intervene` | ending another's run, or taking its lock |
-//! | `wait` | waiting for a release |
+//! | `wait`, `line` | waiting for a release; the line of waiters |
 //! | `inspect`, `listing` | who has a lock; which locks there are |
 //! | `check` | what only `redlock-run check` asks |
 //! | `script` | how the Lua scripts are put together and sent |
@@ -16,6 +16,7 @@ mod check;
 mod hold;
 mod inspect;
 mod intervene;
+mod line;
 mod listing;
 mod release;
 mod script;
@@ -29,10 +30,11 @@ pub use hold::{Extend, HandOver, Ownership, Repair, Repaired};
 pub(in crate::node) use inspect::may_use;
 pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Reading};
 pub use intervene::{Holders, StopKind, delete_lock, request_stop};
+pub use line::{FOR_THE_LINE, Leave, Place, Rank, Turn, Watcher, ring};
 pub use listing::{Beginning, Expires, Found, SCAN_PAGE, Scan, Trace};
-pub use release::{FinishedTick, Release, RunRecords, StoppedTick};
+pub use release::{FinishedTick, Freed, Release, RunRecords, StoppedTick};
 pub use script::KeyNames;
-pub use wait::{AwaitRelease, Woken, pass_on, put_back};
+pub use wait::{AwaitRelease, Woken, put_back};
 
 use super::connection::Effect;
 use super::fault::Fault;

@@ -1,16 +1,25 @@
 //! Giving a lock back, and the records that are stored with that.
 
-use super::script::{HISTORY, KeyNames, RECORDS, RELEASE, STORE, call, json};
-use super::{Request, TO_HOLD, text};
+use super::line::ticket;
+use super::script::{HISTORY, KeyNames, READERS, RECORDS, RELEASE, RELEASE_SHARE, STORE, call, json};
+use super::{Request, TO_HOLD, worded};
 use crate::duration::millis;
 use crate::lease::{
-    Fingerprint, Holder, Key, LearnedSchedule, Period, Record, RunEnd, SideKey, Tick, TickRecord, Token,
+    Fingerprint, Holder, Key, LearnedSchedule, Period, Record, RunEnd, SideKey, Tick, TickRecord, Ticket,
+    Token,
 };
 use crate::node::connection::Effect;
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 
-/// Releases the lock. The reply says whether it was ours.
+/// The reply to a [`Release`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Freed {
+    pub was_ours: bool,
+    /// The first in line, who has not been woken and must be rung.
+    pub next: Option<Ticket>,
+}
+
 pub struct Release<'a> {
     pub key: &'a Key,
     pub token: Token,
@@ -20,15 +29,17 @@ pub struct Release<'a> {
 }
 
 impl Request for Release<'_> {
-    type Reply = bool;
+    type Reply = Freed;
 
     fn pack(&self, index: usize, names: &KeyNames) -> Cmd {
-        let mut wanted = if self.undoes { Vec::new() } else { vec![SideKey::Wake] };
+        let mut wanted = if self.undoes { Vec::new() } else { vec![SideKey::Wake, SideKey::Line] };
         if self.records.is_some() {
             wanted.extend([SideKey::Last, SideKey::Tick, SideKey::Fence, SideKey::Runs]);
         }
-        let mut cmd =
-            call(&[STORE, HISTORY, RECORDS, RELEASE], self.key, &self.token.to_string(), &wanted, names);
+        let records = if self.records.is_some() { [STORE, HISTORY, RECORDS] } else { [&b""[..]; 3] };
+        let share = if names.reader.is_some() { [READERS, RELEASE_SHARE] } else { [&b""[..]; 2] };
+        let script = [&records[..], &share, &[RELEASE]].concat();
+        let mut cmd = call(&script, self.key, &self.token.to_string(), &wanted, names);
         if let Some(records) = self.records {
             cmd.arg(records.record.as_ref().map_or_else(|| "killed".to_owned(), json));
             match &records.stopped_tick {
@@ -39,10 +50,11 @@ impl Request for Release<'_> {
         cmd
     }
 
-    fn read(&self, reply: Value) -> Result<bool, Fault> {
-        match &*text(&reply)? {
-            "ours" => Ok(true),
-            "not ours" => Ok(false),
+    fn read(&self, reply: Value) -> Result<Freed, Fault> {
+        match worded(&reply)? {
+            (word @ (b"ours" | b"not ours"), rest) => {
+                Ok(Freed { was_ours: word == b"ours", next: rest.first().and_then(ticket) })
+            }
             _ => Err(Fault::unexpected()),
         }
     }
@@ -56,8 +68,8 @@ impl Request for Release<'_> {
     }
 
     /// Without replication, a new master could keep the lock until it expires, or lack the tick record.
-    fn must_be_replicated(&self, released: &bool) -> bool {
-        *released || self.records.is_some_and(|records| records.tick_record.is_some())
+    fn must_be_replicated(&self, freed: &Freed) -> bool {
+        freed.was_ours || self.records.is_some_and(|records| records.tick_record.is_some())
     }
 }
 

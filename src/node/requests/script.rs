@@ -4,8 +4,8 @@
 //! `EVAL` sends the full text each time. That takes one round trip, needs no permission for `SCRIPT LOAD`, and leaves
 //! nothing to reload after a restart or failover.
 
-use crate::lease::{Key, OuterRuns, SideKey, Token};
-use crate::node::hash_slot::side_key_in_cluster;
+use crate::lease::{Key, OuterRuns, SideKey, Ticket, Token};
+use crate::node::hash_slot::{bell_in_cluster, side_key_in_cluster};
 use redis::Cmd;
 use serde::Serialize;
 
@@ -17,6 +17,8 @@ pub struct KeyNames {
     pub(in crate::node) in_cluster: bool,
     /// Send the inspect script with `EVAL_RO`, which needs no write permission. Redis 6.2 lacks that command.
     pub(in crate::node) reads_only: bool,
+    /// With `--shared`: our name among the readers. The scripts then take, renew and give back a share.
+    pub(in crate::node) reader: Option<String>,
 }
 
 impl KeyNames {
@@ -27,6 +29,12 @@ impl KeyNames {
 
     pub fn has(&self, side_key: SideKey) -> bool {
         !self.left_out.contains(&side_key)
+    }
+
+    /// The name of the list on which the waiter with this ticket is woken.
+    pub(super) fn bell(&self, key: &Key, ticket: Ticket) -> Vec<u8> {
+        let name = [key.side_key(SideKey::Wake), format!(":{ticket}").into_bytes()].concat();
+        if self.in_cluster { bell_in_cluster(key, name) } else { name }
     }
 
     pub fn name(&self, key: &Key, side_key: SideKey) -> Vec<u8> {
@@ -75,38 +83,73 @@ parts! {
     EXTEND = "extend",
     FORCE = "force",
     HISTORY = "history",
+    GATE = "gate",
     HAND_OVER = "hand_over",
     HOLDERS = "holders",
     INSPECT = "inspect",
     LEASE = "lease",
-    PASS_ON = "pass_on",
+    LEAVE = "leave",
+    LINE = "line",
     PUT_BACK = "put_back",
+    READERS = "readers",
     RECORDS = "records",
     RELEASE = "release",
+    RELEASE_SHARE = "release_share",
     REPAIR = "repair",
+    REPAIR_SHARE = "repair_share",
+    RING = "ring",
     STOP = "stop",
     STORE = "store",
+    TAKE = "take",
+    TAKE_SHARE = "take_share",
 }
 
 /// Builds the command that runs a script on the lock and the given side keys.
 pub(super) fn eval(script: Script<'_>, key: &Key, side_keys: &[SideKey], names: &KeyNames) -> Cmd {
+    eval_with(script, key, side_keys, &[], names)
+}
+
+fn eval_with(
+    script: Script<'_>,
+    key: &Key,
+    side_keys: &[SideKey],
+    bells: &[Ticket],
+    names: &KeyNames,
+) -> Cmd {
     let only_reads = names.reads_only && script.last() == Some(&INSPECT);
     let text = script.concat();
     // With room for the usual arguments: growing would copy the script.
     let mut cmd = Cmd::with_capacity(16, text.len() + 512);
     cmd.arg(if only_reads { "EVAL_RO" } else { "EVAL" });
-    cmd.arg(text).arg(1 + side_keys.len()).arg(key.as_bytes());
+    cmd.arg(text).arg(1 + side_keys.len() + bells.len()).arg(key.as_bytes());
     for side_key in side_keys {
         cmd.arg(names.name(key, *side_key));
+    }
+    for ticket in bells {
+        cmd.arg(names.bell(key, *ticket));
     }
     cmd
 }
 
 /// Like [`eval`], after `common.lua` and with its argument. Leaves out the `wanted` side keys that we may not use.
 pub(super) fn call(script: Script<'_>, key: &Key, tokens: &str, wanted: &[SideKey], names: &KeyNames) -> Cmd {
+    call_with_bells(script, key, tokens, wanted, &[], names)
+}
+
+/// Like [`call`], with the bells of these tickets as further keys.
+pub(super) fn call_with_bells(
+    script: Script<'_>,
+    key: &Key,
+    tokens: &str,
+    wanted: &[SideKey],
+    bells: &[Ticket],
+    names: &KeyNames,
+) -> Cmd {
     let side_keys: Vec<_> = wanted.iter().copied().filter(|side_key| names.has(*side_key)).collect();
     let letters: String = side_keys.iter().map(|side_key| char::from(side_key.letter())).collect();
-    eval(&[&[COMMON], script].concat(), key, &side_keys, names).arg(format!("{letters}:{tokens}")).take()
+    eval_with(&[&[COMMON], script].concat(), key, &side_keys, bells, names)
+        .arg(format!("{letters}:{tokens}"))
+        .take()
 }
 
 /// Our token, then those of the outer runs.
@@ -122,7 +165,7 @@ pub(super) fn json(value: &impl Serialize) -> String {
 mod tests {
     use super::KeyNames;
     use crate::lease::{Holder, Key, OuterRuns};
-    use crate::node::requests::{Acquire, Release, Repair, Request};
+    use crate::node::requests::{Acquire, Release, Repair, Request, Turn};
     use redis::{Arg, Cmd};
     use std::time::{Duration, SystemTime};
 
@@ -133,8 +176,17 @@ mod tests {
         let (token, ttl, outer_runs) = (value.token(), Duration::from_secs(1), &OuterRuns::default());
         [
             Repair { key, token, value: Some(&value), ttl, fencing: Some(1), newest: None }.pack(0, names),
-            Acquire { key, token, value: Some(value), ttl, outer_runs, condition: None, age: ttl }
-                .pack(0, names),
+            Acquire {
+                key,
+                token,
+                value: Some(value),
+                ttl,
+                outer_runs,
+                condition: None,
+                age: ttl,
+                turn: Turn::New,
+            }
+            .pack(0, names),
             Release { key, token, undoes: false, records: None }.pack(0, names),
         ]
     }
@@ -144,7 +196,7 @@ mod tests {
     fn the_scripts_of_a_plain_run_are_small_and_without_comments() {
         for request in plain_requests() {
             let Some(Arg::Simple(script)) = request.args_iter().nth(1) else { panic!("a script") };
-            assert!(script.len() < 6000, "{}", script.len());
+            assert!(script.len() < 6500, "{}", script.len());
             assert!(!String::from_utf8_lossy(script).contains("--"));
         }
     }

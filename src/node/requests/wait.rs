@@ -1,8 +1,8 @@
 //! Waiting for a release. The release pushes a wake-up to a list, and Redis delivers it to one blocked waiter.
 
-use super::script::{KeyNames, PASS_ON, PUT_BACK, call, eval};
+use super::script::{KeyNames, PUT_BACK, eval};
 use super::{Request, TO_HOLD, YesNoRequest, parse};
-use crate::lease::{Key, SideKey, Token};
+use crate::lease::{Key, SideKey, Ticket};
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 use std::time::Duration;
@@ -11,6 +11,8 @@ use std::time::Duration;
 pub struct AwaitRelease<'a> {
     /// The lock, or all slots of `--slots`.
     pub slots: &'a [Key],
+    /// Our ticket in the line of this lock, whose bell we listen for too.
+    pub bell: Option<(&'a Key, Ticket)>,
     /// The timeout of BLPOP, raised to at least 10 ms. Redis may answer up to 100 ms after it.
     pub longest: Duration,
 }
@@ -20,11 +22,16 @@ impl Request for AwaitRelease<'_> {
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let lists: Vec<_> = self.slots.iter().map(|slot| names.name(slot, SideKey::Wake)).collect();
-        redis::cmd("BLPOP").arg(lists).arg(format!("{:.3}", self.extra().as_secs_f64())).take()
+        let bell = self.bell.map(|(key, ticket)| names.bell(key, ticket));
+        redis::cmd("BLPOP").arg(bell).arg(lists).arg(format!("{:.3}", self.extra().as_secs_f64())).take()
     }
 
     fn read(&self, reply: Value) -> Result<Woken, Fault> {
         let Some((list, element)) = parse::<Option<(Vec<u8>, Vec<u8>)>>(reply)? else { return Ok(Woken::No) };
+        let bell = self.bell.map(|(key, ticket)| KeyNames::default().bell(key, ticket));
+        if bell.is_some_and(|bell| list.starts_with(&bell)) {
+            return Ok(Woken::Rung);
+        }
         let slot = self.slots.iter().position(|slot| list.starts_with(&slot.side_key(SideKey::Wake)));
         let slot = slot.ok_or_else(Fault::unexpected)?;
         Ok(if element == b"1" { Woken::At(slot) } else { Woken::Foreign(slot, element) })
@@ -44,6 +51,8 @@ impl Request for AwaitRelease<'_> {
 pub enum Woken {
     /// The slot with this index was released, and its wake-up came to us.
     At(usize),
+    /// It is our turn, or somebody asks whether we are still there.
+    Rung,
     No,
     /// We popped another application's element from this slot's list, and must put it back.
     Foreign(usize, Vec<u8>),
@@ -52,11 +61,4 @@ pub enum Woken {
 /// Puts an element of another application back into the list that it was taken from.
 pub fn put_back<'a>(key: &'a Key, element: &'a [u8]) -> YesNoRequest<'a> {
     YesNoRequest::new(key, move |names| eval(&[PUT_BACK], key, &[SideKey::Wake], names).arg(element).take())
-}
-
-/// For a waiter that stops waiting and may have taken a wake-up: leaves a new one if the lock is free.
-pub fn pass_on(key: &Key) -> YesNoRequest<'_> {
-    YesNoRequest::new(key, move |names| {
-        call(&[PASS_ON], key, &Token::random().to_string(), &[SideKey::Wake], names)
-    })
 }

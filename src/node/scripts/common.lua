@@ -1,5 +1,5 @@
 -- Begins nearly every script. KEYS[1] is the lock, KEYS[2..] are its side keys. ARGV[1] is "LETTERS:TOKEN OUTER…": one
--- letter for each side key (w wake, f fence, l last, t tick, n newest, r runs), our token, and those of our outer runs.
+-- letter for each side key (w wake, f fence, l last, t tick, n newest, r runs, i the line), our token, and those of our outer runs.
 -- Redis 6 can be configured to replicate scripts verbatim. It then rejects writes after TIME, unless the script switches
 -- to effects replication.
 if redis.replicate_commands then redis.replicate_commands() end
@@ -39,6 +39,9 @@ local tokens, facts = seen:match('^{"token":"([^"]*)(".*)$')
 tokens = ' ' .. (tokens or '') .. ' '
 local function find(one) return tokens:find(' ' .. one .. ' ', 1, true) end
 
+-- Whether readers have the lock: see readers.lua.
+local is_shared = facts and facts:find('^","shared":true')
+
 -- The value as returned to clients: its first KiB, with only the first token so that the holder's details fit.
 local function shown()
   return (facts and '{"token":"' .. (tokens:match('%S+') or '') .. facts or seen):sub(1, 1025)
@@ -69,6 +72,14 @@ local function wake()
   local there = wake_ups()
   if there == 0 then redis.call('RPUSH', at.w, '1') end
   if there then redis.call('PEXPIRE', at.w, WAKE_LIFE) end
+end
+
+-- Whether anybody may stand in line. Without the right to TYPE nothing works, so this adds nothing to the log of refusals.
+local function has_line() return at.i and redis.call('TYPE', at.i).ok == 'zset' end
+
+-- Returns the ticket of the first in line, and when its entry lapses. line.lua describes the entries.
+local function first_in_line()
+  return (has_line() and redis.pcall('ZRANGE', at.i, 0, 0)[1] or ''):match('^(%d+) (%d+) [-!] ')
 end
 
 -- Returns this node's last fencing token, or nil if K:fence holds other data. For an absent key, Kvrocks has no text.

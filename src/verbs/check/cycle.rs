@@ -6,7 +6,7 @@ use crate::lease::{
 };
 use crate::node::{
     Acquire, AwaitRelease, Denied, Extend, Fault, FaultKind, FinishedTick, Grant, NEEDED, Never, Nodes,
-    Ownership, Release, Repair, Request, RunRecords, erase, run_alone,
+    Ownership, Release, Repair, Request, RunRecords, Turn, erase, run_alone,
 };
 use std::time::{Duration, SystemTime};
 
@@ -55,13 +55,14 @@ impl Trial<'_> {
             outer_runs: &OuterRuns::default(),
             condition: Some(condition),
             age: Duration::ZERO,
+            turn: Turn::New,
         };
         Ok((self.ask(request)?, value))
     }
 
     fn release(&mut self, token: Token, records: Option<&RunRecords>) -> Result<(), Fault> {
-        let was_ours = self.ask(Release { key: self.key, token, undoes: false, records })?;
-        expect(was_ours, "release a lock")
+        let freed = self.ask(Release { key: self.key, token, undoes: false, records })?;
+        expect(freed.was_ours, "release a lock")
     }
 
     /// A whole run, and a second one for the same tick. Most of a condition's script runs only when there is a record.
@@ -92,7 +93,11 @@ impl Trial<'_> {
     }
 
     fn wait(&mut self) -> Result<(), Fault> {
-        match self.ask(AwaitRelease { slots: std::slice::from_ref(self.key), longest: Duration::ZERO }) {
+        match self.ask(AwaitRelease {
+            slots: std::slice::from_ref(self.key),
+            bell: None,
+            longest: Duration::ZERO,
+        }) {
             Err(fault)
                 if fault.kind.is_temporary() || fault.kind == FaultKind::Denied(Denied::NotOffered) =>
             {

@@ -68,6 +68,7 @@ pub(super) fn standing(lock: &Lock, slot: &State) -> Cell {
         }
         Occupant::Acquire(_) if slot.is_paused() => Tone::Notice.of(format!("paused {}", until())),
         Occupant::Acquire(_) => Tone::Notice.of(format!("acquired {}", until())),
+        Occupant::Readers(_) => Tone::Plain.of("shared"),
         Occupant::OtherTool | Occupant::Redisson => Tone::Notice.of("held by another tool"),
         Occupant::Data(kind) => Tone::Alarm.of(format!("holds a {}", escape(kind.as_bytes()))),
     }

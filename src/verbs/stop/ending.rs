@@ -28,6 +28,9 @@ impl Stop<'_> {
             format!("now {}", held_by(&target.key, &found.busy))
         };
         let (text, status) = match end {
+            None if target.holder.is_readers() => {
+                (format!("their shares were given up after {after}"), ExitStatus::Success)
+            }
             None if !target.joined.is_empty() && holder.is_some_and(|holder| holder.run() == run) => {
                 let who = if target.joined.len() == 1 { "it" } else { "they" };
                 (format!("{who} ended after {after}; the lock stays"), ExitStatus::Success)

@@ -151,6 +151,8 @@ impl Stop<'_> {
             format!(
                 "on {host}, kill the command that runs under pid {pid}; if you kill that pid, another host may start it again"
             )
+        } else if target.holder.is_readers() {
+            "a run with --shared hears of it with its next renewal".to_owned()
         } else {
             "and a run whose host has died stays listed until the lock is released".to_owned()
         };

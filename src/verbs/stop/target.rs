@@ -12,13 +12,13 @@ use crate::verbs::client::Client;
 use crate::verbs::slots::with_all_slots;
 use std::collections::BTreeSet;
 
-/// The run that holds a lock, or the runs that have joined a lock of `acquire`.
+/// The run that holds a lock, its readers, or the runs that have joined a lock of `acquire`.
 pub(super) struct Target {
     pub(super) key: Key,
     /// The lock's first token, and who has taken the lock with it.
     pub(super) token: Token,
     pub(super) holder: Holder,
-    /// For a lock of `acquire`: the tokens of the runs.
+    /// For a lock of `acquire` or of readers: the tokens of the runs.
     pub(super) joined: Vec<Token>,
     pub(super) was_asked: bool,
     /// When Redis last said that it still runs.
@@ -29,6 +29,8 @@ impl Target {
     pub(super) fn describe(&self) -> String {
         match self.joined.len() {
             0 => self.holder.describe(),
+            1 if self.holder.is_readers() => "the run with --shared".to_owned(),
+            count if self.holder.is_readers() => format!("the {count} runs with --shared"),
             1 => format!("the run under the token of {}", self.holder.describe()),
             count => format!("the {count} runs under the token of {}", self.holder.describe()),
         }
@@ -76,7 +78,7 @@ impl Stop<'_> {
             return Ok(None);
         };
         let mut joined = Vec::new();
-        if let Occupant::Acquire(_) = state.busy.occupant {
+        if let Occupant::Acquire(_) | Occupant::Readers(_) = state.busy.occupant {
             let (until, Client { nodes, signals, .. }) = (self.patience(), &mut self.client);
             joined = retrying(until, signals, |signals| joined_runs(nodes, key, token, signals))?;
             if joined.is_empty() {
@@ -97,7 +99,9 @@ fn why_no_job(key: &Key, found: &KeyState) -> (String, ExitStatus) {
         Occupant::Nobody if found.last.is_none() => {
             (format!("lock {key} is free, and no run of it is known"), ExitStatus::Negative)
         }
-        Occupant::Nobody => (format!("lock {key} is free: no job holds it"), ExitStatus::Negative),
+        Occupant::Nobody | Occupant::Readers(_) => {
+            (format!("lock {key} is free: no job holds it"), ExitStatus::Negative)
+        }
         Occupant::Acquire(_) => {
             let release = hint(&format!("to free the lock: redlock-run release --force {}", argument(key)));
             let fact = messages::held_by(key, &found.busy);

@@ -20,6 +20,11 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
     ("--newest", "--once-per"),
     ("--newest", "--slots"),
     ("--newest", "--no-trace"),
+    ("--shared", "--exclusive"),
+    ("--shared", "--slots"),
+    ("--shared", "--once-per"),
+    ("--shared", "--schedule"),
+    ("--shared", "--newest"),
 ];
 
 pub(super) const ENTRIES: &[Entry] = &[
@@ -100,6 +105,11 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     entry("--slots", "2", |scene| scene.busy(1).ending().is_some_and(|end| end.stdout_text() == "ran\n"))
         .nested(Nested::HasNone),
+    entry("--shared", "", |scene| {
+        let other_reader = || scene.other(&["-n", "--shared", "--key", &scene.key, "true"]).finish().code();
+        scene.holding("").is_some_and(|_run| other_reader() == Some(0))
+    })
+    .nested(Nested::HasNone),
     Entry { is_default: true, ..entry("--exclusive", "", takes_the_lock) },
     entry("--no-trace", "", |scene| {
         let ran = scene.finish("echo ran").stdout_text() == "ran\n";

@@ -1,0 +1,52 @@
+//! One of the runs that share a lock (`--shared`), as the lock's value lists it.
+
+use super::{Holder, Token};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+
+/// What would end a share, a part of it, or the JSON string that it stands in.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'\\').add(b',').add(b'%');
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reader {
+    pub token: Token,
+    /// When its share lapses, in milliseconds since 1970 by Redis's clock.
+    pub due: u64,
+    /// Has neither a note nor the time at which it came.
+    pub holder: Holder,
+}
+
+impl Reader {
+    /// The WHO of a share: `user@host,pid,program`.
+    pub fn who(holder: &Holder) -> String {
+        let job = String::from_utf8_lossy(holder.job());
+        format!(
+            "{},{},{}",
+            utf8_percent_encode(&holder.user_at_host, ESCAPED),
+            holder.pid,
+            utf8_percent_encode(&job, ESCAPED)
+        )
+    }
+
+    /// Reads a share: `TOKEN:DUE:WHO`.
+    pub fn parse(share: &str) -> Option<Self> {
+        let [token, due, who] = *share.splitn(3, ':').collect::<Vec<_>>() else { return None };
+        let [user_at_host, pid, program] = *who.split(',').collect::<Vec<_>>() else { return None };
+        let [user_at_host, program] =
+            [user_at_host, program].map(|text| percent_decode_str(text).decode_utf8_lossy().into_owned());
+        let holder = Holder { user_at_host, pid: pid.parse().ok()?, program, ..Holder::default() };
+        Some(Self { token: Token::parse(token)?, due: due.parse().ok()?, holder })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Holder, Reader, Token};
+
+    #[test]
+    fn any_name_fits_into_a_share_and_is_read_back() {
+        let (token, holder) = (Token::random(), Holder::new("CORP\\a b", "h,1", 7, "\"x\":%41ä", None));
+        let who = Reader::who(&holder);
+        assert!(!who.contains([' ', '"', '\\']), "{who}");
+        assert_eq!(Reader::parse(&format!("{token}:12:{who}")), Some(Reader { token, due: 12, holder }));
+    }
+}

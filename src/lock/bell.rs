@@ -1,0 +1,30 @@
+//! Waking the next in line.
+
+use super::round::is_decided;
+use crate::clock::BootTime;
+use crate::lease::{Key, Ticket};
+use crate::node::{Never, Nodes, Watcher, ring};
+use std::time::Duration;
+
+/// How long to wait for the answers. A waiter that is not rung comes with its next poll.
+const RING_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Rings the waiters that the nodes have named to us as we left, on all nodes: a waiter listens at one of them.
+pub(super) fn ring_next(nodes: &mut Nodes, key: &Key, named: impl Iterator<Item = Option<Ticket>>) {
+    let mut tickets: Vec<_> = named.flatten().collect();
+    tickets.sort_unstable();
+    tickets.dedup();
+    let mut is_refused = |tickets| {
+        let mut round = nodes.begin(ring(key, tickets, Watcher::Another), BootTime::NEVER);
+        let _ = nodes.finish(&mut round, BootTime::now() + RING_TIMEOUT, &mut Never, is_decided);
+        round
+            .answers
+            .iter()
+            .flatten()
+            .any(|answer| answer.as_ref().is_err_and(|fault| !fault.kind.is_temporary()))
+    };
+    if !tickets.is_empty() && is_refused(&tickets) {
+        // This user may not use the bells. Any waiter that is woken instead will call the first.
+        is_refused(&[]);
+    }
+}
