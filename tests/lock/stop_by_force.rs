@@ -109,7 +109,8 @@ fn the_guard_closes_the_tick_of_a_run_that_was_asked_to_stop() {
 
 #[test]
 fn a_run_that_was_asked_to_stop_closes_its_tick_however_it_ends() {
-    let ends: [(bool, fn(&Server, &Running)); 3] = [
+    type End = fn(&Server, &Running);
+    let ends: [(bool, End); 3] = [
         (false, |_, run| run.signal(SIGTERM)),
         (false, |_, run| guard_of(&run.wrapper()).signal(SIGKILL)),
         (true, |server, _| server.redis.send(&["DEL", KEY])),

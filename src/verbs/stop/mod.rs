@@ -97,7 +97,7 @@ impl Stop<'_> {
             if now >= self.limit {
                 let explains = self.kind == StopKind::Force && hint_at != BootTime::NEVER;
                 for target in &targets {
-                    let why = explains.then(|| format!("\n{}", self.advice(target))).unwrap_or_default();
+                    let why = if explains { format!("\n{}", self.advice(target)) } else { String::new() };
                     self.tell(target, &format!("it still runs after {}{why}", self.elapsed()));
                 }
                 statuses.push(ExitStatus::Busy);
@@ -154,7 +154,7 @@ impl Stop<'_> {
         } else if target.holder.is_readers() {
             "a run with --shared hears of it with its next renewal".to_owned()
         } else {
-            "and a run whose host has died stays listed until the lock is released".to_owned()
+            "a run whose host has died stays listed until the lock is released".to_owned()
         };
         format!("{}\n{}", hint(older), hint(&cure))
     }
