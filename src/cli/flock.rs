@@ -20,7 +20,9 @@ pub(super) fn corrected(options: &[OsString], rest: &[OsString]) -> Option<UserE
         return is_descriptor.then(|| usage("no lock is named").hint(hint));
     };
     let is_string = first == "-c" || first == "--command";
-    if is_program(file) || !(is_string || file.as_bytes().contains(&b'/') || is_program(first)) {
+    let is_command =
+        !first.as_bytes().starts_with(b"-") && (file.as_bytes().contains(&b'/') || is_program(first));
+    if is_program(file) || !(is_string || is_command) {
         return None;
     }
     let mut line = vec!["redlock-run".to_owned()];

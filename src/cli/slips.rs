@@ -10,6 +10,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, CommandFactory};
 use std::ffi::OsString;
 use std::io::IsTerminal;
+use std::os::unix::fs::FileTypeExt;
 
 /// Rewrites `help status`, `-h status` and `status --key KEY` into the forms that the parsers accept.
 pub(super) fn put_right(words: &[OsString]) -> Vec<OsString> {
@@ -56,8 +57,15 @@ pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserEr
         return Some(usage(format!("unexpected argument '-{name}'")).hint(format!("did you mean --{name}?")));
     }
     let first = run.command.first()?.to_str()?;
+    let is_socket = || std::fs::metadata(first).is_ok_and(|file| file.file_type().is_socket());
+    if ours.last().is_some_and(|word| word == "-s") && is_socket() {
+        return Some(usage("-s is --shared, and takes no socket").hint("did you mean --url PATH?"));
+    }
     if run.key.is_some() {
         return None;
+    }
+    if let Some(error) = flock::corrected(ours, &run.command).filter(|_| verb_meant(first).is_none()) {
+        return Some(error);
     }
     if run.command.iter().any(|word| word == "--key" || word == "-k") {
         let hint = format!("options must come before the command, and '{first}' was read as the command");
@@ -72,18 +80,20 @@ pub(super) fn misread<'a>(words: &'a [OsString], run: &RunArgs) -> Option<UserEr
         let line = format!("redlock-run --key {key} -- {command}{more}");
         return Some(usage("no lock is named").hint(line));
     }
-    let as_for_flock = || flock::corrected(ours, &run.command);
-    let verb = match first {
-        _ if !ours.is_empty() => return as_for_flock(),
+    let verb = verb_meant(first).filter(|_| ours.is_empty())?;
+    Some(usage(format!("unknown verb '{first}'")).hint(format!("did you mean redlock-run {verb}?")))
+}
+
+fn verb_meant(word: &str) -> Option<&'static str> {
+    Some(match word {
         "list" | "ls" | "locks" | "show" | "stat" | "stats" | "stauts" | "satus" | "statsu" => "status",
         "history" => "status --history",
         "metrics" => "status --metrics",
         "kill" | "cancel" | "abort" => "stop",
         "pause" | "lock" | "aquire" | "accquire" => "acquire",
         "resume" | "unlock" | "relase" | "realease" | "free" => "release",
-        _ => return as_for_flock(),
-    };
-    Some(usage(format!("unknown verb '{first}'")).hint(format!("did you mean redlock-run {verb}?")))
+        _ => return None,
+    })
 }
 
 /// Rejects `-h redis1 --key job -- deploy`, where `-h` is meant as redis-cli's host option. Printing the help would

@@ -262,3 +262,14 @@ fn each_condition_is_tried_twice() {
         assert_eq!(sent.matches(&format!("\r\n{condition}\r\n")).count(), 2, "{condition}");
     }
 }
+
+/// Locks work without them, as they did before there was a line.
+#[test]
+fn missing_rights_for_the_line_are_named_but_are_no_warning() {
+    let server = healthy();
+    server.redis.send(&["ACL", "SETUSER", "default", "-zadd", "-zrank"]);
+    let outcome = check(&server, &[]).stdout_contains("?     waiting ");
+    outcome.stdout_contains("hint: grant this user +zadd +zrank\n").expect_status(0);
+    server.redis.send(&["ACL", "SETUSER", "default", "+zadd", "+zrank", "-zrange", "-zrangebylex"]);
+    check(&server, &[]).stdout_contains("hint: grant this user +zrange +zrangebylex\n").expect_status(0);
+}

@@ -33,6 +33,7 @@ fn a_line_in_flocks_form_is_answered_with_the_same_line_corrected() {
             r"-xn -E 0 --key nightly -- echo ''\'';a'\'''".into(),
             "';a'",
         ),
+        ("-s /run/lock/x echo -k".into(), "-s --key /run/lock/x -- echo -k".into(), "-k"),
         ("-- /tmp echo a".into(), "--key /tmp -- echo a".into(), "a"),
         (format!("/tmp true {long}"), format!("--key /tmp -- true {long}"), ""),
     ] {
@@ -60,5 +61,15 @@ fn the_corrected_line_repeats_no_password_and_takes_no_command_for_a_file() {
         ("-o /run/x true", "leave it out"),
     ] {
         Run::on(&server, line.split(' ')).finish().stderr_contains(hint).expect_status(64);
+    }
+}
+
+/// For redis-cli, `-s` names a socket.
+#[test]
+fn a_socket_behind_the_option_for_readers_is_taken_for_neither_a_lock_file_nor_a_command() {
+    let server = Server::start();
+    let socket = server.socket().display().to_string();
+    for line in [["-s", &socket, "-k", KEY, "true"], ["-k", KEY, "-s", &socket, "true"]] {
+        Run::on(&server, line).finish().stderr_contains("did you mean --url PATH?").expect_status(64);
     }
 }

@@ -1,5 +1,5 @@
-//! Feeds mutated inputs to the parsers of external data: Redis replies, lock values, addresses, durations and
-//! the settings file. No input may cause a panic, and a printed address must never show its password.
+//! Feeds mutated inputs to the parsers of external data: Redis replies, lock values, addresses, durations,
+//! schedules and the settings file. No input may cause a panic, and a printed address must never show its password.
 //!
 //! `make fuzz TIME=600`, or `cargo test --test fuzz`, which takes two seconds. From the environment:
 //!
@@ -18,10 +18,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind, set_hook};
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
+use jiff::tz::TimeZone;
 use redis::{Parser, Value};
 use redlock_run::clock::BootTime;
 use redlock_run::config::Settings;
-use redlock_run::lease::{Condition, Holder, Key, OuterRuns, Pattern, Period, SideKey, Token};
+use redlock_run::lease::{Condition, Expression, Holder, Key, OuterRuns, Pattern, Period, SideKey, Token};
 use redlock_run::node::{
     Acquire, Address, AwaitRelease, Extend, INFO, Inspect, MEMBERS, Reading, Release, Request, Scan, Turn,
     side_key_in_cluster,
@@ -37,7 +38,7 @@ struct Target {
     read: fn(&[u8]),
 }
 
-const TARGETS: [Target; 5] = [
+const TARGETS: [Target; 6] = [
     Target {
         name: "replies",
         examples: &[
@@ -76,6 +77,15 @@ const TARGETS: [Target; 5] = [
     },
     Target { name: "duration", examples: &["1m30s", "10min", "1.5h", "250ms", "86400"], read: length },
     Target {
+        name: "schedule",
+        examples: &[
+            "*/5 8-17 * * 1-5",
+            "CRON_TZ=CET-1CEST,M3.5.0,M10.5.0/3 30 2 1,15 jan-jun SUN",
+            "@weekly",
+        ],
+        read: schedule,
+    },
+    Target {
         name: "settings",
         examples: &[
             "# a comment\nREDLOCK_RUN_URL=redis://h\nREDLOCK_RUN_PASSWORD='S3cret'\n",
@@ -84,6 +94,18 @@ const TARGETS: [Target; 5] = [
         read: |bytes| drop(Settings::parse(bytes, "file")),
     },
 ];
+
+fn schedule(bytes: &[u8]) {
+    let Ok(expression) = Expression::parse(&String::from_utf8_lossy(bytes)) else { return };
+    let zone = expression.zone.as_deref().and_then(|rule| TimeZone::posix(rule).ok());
+    let schedule = expression.in_zone(zone.unwrap_or(TimeZone::UTC));
+    // Shortly before Europe's clocks skip an hour.
+    if let Ok(tick) = schedule.tick_of(1_806_195_000_000, Duration::MAX) {
+        assert!(
+            tick.at < tick.coming.next && tick.time_left() > Duration::ZERO && tick.near() <= tick.lead()
+        );
+    }
+}
 
 fn reply(bytes: &[u8]) {
     let Ok(reply) = Parser::new().parse_value(bytes) else { return };

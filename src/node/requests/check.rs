@@ -32,8 +32,10 @@ pub fn run_alone<'a>(key: &'a Key, command: &'static str) -> YesNoRequest<'a> {
             "eval" => cmd.arg("return 0").arg(0),
             "time" => &mut cmd,
             "set" => cmd.arg(key.as_bytes()).arg("").arg("PX").arg(1000),
-            "getrange" => cmd.arg(key.as_bytes()).arg(0).arg(0),
-            "zrem" | "pexpire" | "blpop" | "rpush" => cmd.arg(key.as_bytes()).arg(1),
+            "zadd" => cmd.arg(key.as_bytes()).arg("XX").arg(0).arg(""),
+            "zrangebylex" => cmd.arg(key.as_bytes()).arg("-").arg("+"),
+            "getrange" | "zrange" => cmd.arg(key.as_bytes()).arg(0).arg(0),
+            "zrem" | "zrank" | "pexpire" | "blpop" | "rpush" => cmd.arg(key.as_bytes()).arg(1),
             _ => cmd.arg(key.as_bytes()),
         };
         cmd

@@ -2,12 +2,14 @@
 
 use crate::clock::BootTime;
 use crate::lease::{
-    Condition, Fingerprint, Holder, Key, LockValue, Newest, OuterRuns, Period, Record, RunEnd, Token,
+    Condition, Expression, Fingerprint, Holder, Key, LockValue, Newest, OuterRuns, Period, Record, RunEnd,
+    Token,
 };
 use crate::node::{
-    Acquire, AwaitRelease, Denied, Extend, Fault, FaultKind, FinishedTick, Grant, NEEDED, Never, Nodes,
-    Ownership, Release, Repair, Request, RunRecords, Turn, erase, run_alone,
+    Acquire, AwaitRelease, Denied, Extend, FOR_THE_LINE, Fault, FaultKind, FinishedTick, Grant, NEEDED,
+    Never, Nodes, Ownership, Release, Repair, Request, RunRecords, Turn, erase, run_alone,
 };
+use jiff::tz::TimeZone;
 use std::time::{Duration, SystemTime};
 
 /// The TTL of the trial lock, and the timeout of each request.
@@ -23,13 +25,27 @@ pub(super) fn ask<R: Request>(nodes: &mut Nodes, index: usize, request: R) -> Re
 /// Acquires, renews, waits for, releases and erases a temporary lock. The inner result is that of the wait, whose
 /// failure is not fatal: a run can poll instead.
 pub(super) fn try_lock_cycle(nodes: &mut Nodes, index: usize, key: &Key) -> Result<Result<(), Fault>, Fault> {
-    let key = Key::scratch([key.as_bytes(), b":check:", Token::random().to_string().as_bytes()].concat());
+    let key = trial_key(key);
     let holder = Holder::new("check", "redlock-run", std::process::id(), "check", None);
     let mut trial = Trial { nodes, index, key: &key, holder, waited: Ok(()) };
-    let outcome = trial.once_per().and_then(|()| trial.newest());
+    let outcome = trial.schedule().and_then(|()| trial.once_per()).and_then(|()| trial.newest());
     let outcome = trial.check_permissions(outcome);
     let erased = trial.ask(erase(&key));
     outcome.and(erased).map(|_| trial.waited)
+}
+
+/// The commands that the line of waiters needs, and that the server refuses this user or lacks.
+pub(super) fn missing_for_the_line(nodes: &mut Nodes, index: usize, key: &Key) -> Vec<&'static str> {
+    let key = trial_key(key);
+    let is_refused =
+        |fault: Fault| matches!(fault.kind, FaultKind::Denied(Denied::Command | Denied::NotOffered));
+    let is_missing =
+        |command: &&'static str| ask(nodes, index, run_alone(&key, command)).is_err_and(is_refused);
+    FOR_THE_LINE.iter().copied().filter(is_missing).collect()
+}
+
+fn trial_key(key: &Key) -> Key {
+    Key::scratch([key.as_bytes(), b":check:", Token::random().to_string().as_bytes()].concat())
 }
 
 struct Trial<'a> {
@@ -65,20 +81,38 @@ impl Trial<'_> {
         expect(freed.was_ours, "release a lock")
     }
 
-    /// A whole run, and a second one for the same tick. Most of a condition's script runs only when there is a record.
+    /// Takes a tick of long ago, which no server's clock is behind, and which leaves the present one open.
+    fn schedule(&mut self) -> Result<(), Fault> {
+        let daily = Expression::parse("@daily").expect("an expression").in_zone(TimeZone::UTC);
+        let tick = daily.tick_of(1_000_000_000_000, Duration::ZERO).expect("a tick");
+        self.run_twice(Condition::Schedule(tick), tick.period(), "--schedule", |_, _| Ok(()))
+    }
+
     fn once_per(&mut self) -> Result<(), Fault> {
         let period = Period::new(PERIOD);
-        let (Grant::Taken { fencing, tick }, value) = self.acquire(Condition::OncePer(period))? else {
+        self.run_twice(Condition::OncePer(period), period, "--once-per", |trial, token| {
+            trial.share(token).and_then(|()| trial.wait())
+        })
+    }
+
+    /// A whole run, and a second one for the same tick. Most of a condition's script runs only when there is a record.
+    fn run_twice(
+        &mut self,
+        condition: Condition,
+        period: Period,
+        option: &str,
+        while_held: fn(&mut Self, Token) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        let (Grant::Taken { fencing, tick }, value) = self.acquire(condition)? else {
             return expect(false, "grant a free lock");
         };
-        self.share(value.token())?;
-        self.wait()?;
+        while_held(self, value.token())?;
         let (fencing, holder) = (fencing.unwrap_or_default(), self.holder.clone());
         let record = Some(Record::new(fencing, 0, RunEnd::Status(0), holder));
         let tick_record = Some(FinishedTick { command: Fingerprint::default(), ticks: vec![tick], period });
         self.release(value.token(), Some(&RunRecords { record, tick_record, stopped_tick: None }))?;
-        let (second, _) = self.acquire(Condition::OncePer(period))?;
-        expect(matches!(second, Grant::Done(..)), "skip the second run of --once-per")
+        let (second, _) = self.acquire(condition)?;
+        expect(matches!(second, Grant::Done(..)), &format!("skip the second run of {option}"))
     }
 
     /// Renews the lock, and joins it as a nested run does.

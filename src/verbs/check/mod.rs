@@ -15,7 +15,7 @@ use crate::lease::{Key, Votes};
 use crate::messages;
 use crate::node::{Denied, Facts, Fault, FaultKind, INFO, Never, Nodes};
 use anyhow::Result;
-use cycle::{ask, try_lock_cycle};
+use cycle::{ask, missing_for_the_line, try_lock_cycle};
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -132,6 +132,11 @@ fn examine(
         };
         let text = format!("{text}: runs that wait for a lock will poll");
         report.say(Verdict::Warn, "waiting", text, "");
+    }
+    let missing = missing_for_the_line(nodes, index, key);
+    if !missing.is_empty() {
+        let text = "runs that wait will get the lock in no order, and status will not show them";
+        report.say(Verdict::CannotTell, "waiting", text, &format!("grant this user +{}", missing.join(" +")));
     }
     if let Ok(facts) = &facts {
         server::judge(facts, report);

@@ -83,7 +83,12 @@ fn clock(facts: &Facts, report: &mut Report) {
     let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     if let Some(apart) = theirs.map(|theirs| theirs.abs_diff(ours)).filter(|apart| *apart > CLOCKS) {
         let text = format!("its clock and this host's are {} apart", show(apart));
-        report.say(Verdict::Warn, "clock", text, "status shows wrong times; locking is not affected");
+        report.say(
+            Verdict::Warn,
+            "clock",
+            text,
+            "status shows wrong times, and from 5m on --schedule may refuse to run",
+        );
     }
 }
 
