@@ -27,6 +27,11 @@ pub fn held_by(key: &Key, busy: &Busy) -> String {
     };
     let since = run.held_for(SystemTime::now()).map(|since| format!(" for {}", show(since)));
     let note = run.note.as_ref().map(|note| format!(" ({})", escape(note.as_bytes())));
+    if run.pause {
+        let until = busy.expires_in.map(|left| format!(" until {}", time_in(left))).unwrap_or_default();
+        let who = escape(run.user_at_host.as_bytes());
+        return format!("lock {key} is paused by {who}{until}{}", note.unwrap_or_default());
+    }
     format!(
         "lock {key} is held by {}{}{}",
         run.describe(),
@@ -86,10 +91,19 @@ pub fn outdated(key: &Key, newest: &Newest, name: &[u8]) -> String {
 pub fn held(key: &Key, busy: &Busy) -> String {
     let fact = held_by(key, busy);
     match (busy.expires_in, no_expiry(key, busy)) {
+        _ if busy.occupant.is_pause() => fact,
         (Some(left), _) => format!("{fact}; it expires in {} unless renewed", show(left)),
         (None, Some(hint)) => format!("{fact}\n{hint}"),
         (None, None) => fact,
     }
+}
+
+/// The local time after `length`, with its date unless that is today.
+pub fn time_in(length: Duration) -> String {
+    let now = SystemTime::now();
+    let then = calendar::local(now.checked_add(length).unwrap_or(now));
+    let is_today = then.date() == calendar::local(now).date();
+    then.strftime(if is_today { "%H:%M" } else { "%H:%M on %Y-%m-%d" }).to_string()
 }
 
 /// When a lock of `redlock-run acquire` runs out.

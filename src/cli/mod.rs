@@ -22,7 +22,9 @@ mod verbs;
 pub use args::{OutputArgs, RunArgs, ServerArgs};
 pub use plain::plain_run;
 pub use slips::incomplete;
-pub use verbs::{AcquireArgs, CheckArgs, ReleaseArgs, Shell, StatusArgs, StopArgs, Verb};
+pub use verbs::{
+    AcquireArgs, CheckArgs, ForgetArgs, PauseArgs, ReleaseArgs, ResumeArgs, Shell, StatusArgs, StopArgs, Verb,
+};
 
 use crate::exit_status::UserError;
 use clap::error::ErrorKind;

@@ -90,8 +90,11 @@ fn verb_meant(word: &str) -> Option<&'static str> {
         "history" => "status --history",
         "metrics" => "status --metrics",
         "kill" | "cancel" | "abort" => "stop",
-        "pause" | "lock" | "aquire" | "accquire" => "acquire",
-        "resume" | "unlock" | "relase" | "realease" | "free" => "release",
+        "lock" | "aquire" | "accquire" => "acquire",
+        "suspend" | "disable" => "pause",
+        "unpause" | "enable" | "continue" => "resume",
+        "remove" | "delete" | "retire" => "forget",
+        "unlock" | "relase" | "realease" | "free" => "release",
         _ => return None,
     })
 }

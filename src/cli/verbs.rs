@@ -13,7 +13,7 @@ pub enum Verb {
     Check(CheckArgs),
     /// Take locks for several steps, and print the token for release
     #[command(
-        long_about = "Take locks and print the token that releases them. The locks are not renewed. A pattern such as prod-* pauses all matching jobs: they wait or are skipped until the locks are released"
+        long_about = "Take locks and print the token that releases them. The locks are not renewed. A pattern such as prod-* takes the locks of all matching jobs"
     )]
     Acquire(AcquireArgs),
     /// Release locks that acquire has taken
@@ -23,6 +23,15 @@ pub enum Verb {
         long_about = "End the job that holds a lock, on whichever host it runs: redlock-run there sends it TERM, or its --signal, and keeps the lock until the job has ended"
     )]
     Stop(StopArgs),
+    /// Keep jobs from starting, and wait until none of them runs
+    #[command(
+        long_about = "Keep jobs from starting on any host, and wait until none of them runs. They wait, or are skipped, until the pause is over or resume lifts it. Pausing again lengthens a pause"
+    )]
+    Pause(PauseArgs),
+    /// Lift a pause, whoever has made it
+    Resume(ResumeArgs),
+    /// Remove the records of a retired job, so that it raises no alarm
+    Forget(ForgetArgs),
     /// Print a completion script
     Completions(CompletionsArgs),
     /// Print the manual page
@@ -163,6 +172,61 @@ pub struct StopArgs {
     /// The lock
     #[arg(value_name = "KEY")]
     pub key: OsString,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit status: 0 the jobs are paused and none runs; 75 one still ran after --wait,\nor a signal came, and this pause was given up; 64 a pattern matches nothing.\n69, 76 and 77 as for a run."
+)]
+pub struct PauseArgs {
+    #[command(flatten)]
+    pub server: ServerArgs,
+
+    /// How long the pause lasts once no job runs, at most 30d [default: 1h]
+    #[arg(long = "for", value_name = "TIME")]
+    pub length: Option<OsString>,
+
+    /// Wait at most this long for running jobs to end [default: 10m]
+    #[arg(short, long, value_name = "TIME")]
+    pub wait: Option<OsString>,
+
+    /// Text that status and waiting runs show
+    #[arg(long, value_name = "TEXT")]
+    pub note: Option<OsString>,
+
+    /// Pause at least this many slots of each lock [default: as recorded by its runs]
+    #[arg(long, value_name = "N")]
+    pub slots: Option<OsString>,
+
+    /// Lock names, or patterns with *
+    #[arg(value_name = "KEY", required = true)]
+    pub keys: Vec<OsString>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit status: 0 no pause is left, also if there was none; 69 a node has missed\nit. 77 as for a run."
+)]
+pub struct ResumeArgs {
+    #[command(flatten)]
+    pub server: ServerArgs,
+
+    /// Lock names, or patterns with *
+    #[arg(value_name = "KEY", required = true)]
+    pub keys: Vec<OsString>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit status: 0 forgotten, 1 nothing is known of a name, 64 a pattern matches\nnothing, 75 a lock is held, 69 a node has missed it. 77 as for a run."
+)]
+pub struct ForgetArgs {
+    #[command(flatten)]
+    pub server: ServerArgs,
+
+    /// Lock names, or patterns with *
+    #[arg(value_name = "KEY", required = true)]
+    pub keys: Vec<OsString>,
 }
 
 #[derive(Debug, Args)]

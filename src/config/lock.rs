@@ -6,14 +6,20 @@ use super::values::{
 use crate::cli::incomplete;
 use crate::escape::{quote, shell_word};
 use crate::exit_status::{UserError, contradiction, usage};
-use crate::lease::{Holder, Key, KeyError, LONGEST_NOTE, LONGEST_TTL, SHORTEST_TTL, Token};
+use crate::lease::{Holder, Key, KeyError, LONGEST_NOTE, LONGEST_TTL, OuterRuns, SHORTEST_TTL, Token};
 use crate::lock::WaitLimit;
 use crate::nss;
 use std::ffi::OsStr;
+use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
+
+const DEFAULT_PAUSE: Duration = Duration::from_secs(3600);
+
+/// The longest pause ends before the records of its job expire.
+const PAUSES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3600);
 
 /// Limited because a run asks for each slot in turn.
 pub const MOST_SLOTS: u32 = 1000;
@@ -62,7 +68,19 @@ pub fn ttl(given: Option<&OsStr>) -> Result<Duration> {
 
 /// The TTL of locks that are not renewed.
 pub fn acquire_ttl(given: Option<&OsStr>) -> Result<Duration> {
-    ttl_or_hint(given, |_| "for a longer pause, disable the job where it is scheduled".to_owned())
+    ttl_or_hint(given, |time| format!("to keep jobs from starting: redlock-run pause --for {time} KEY"))
+}
+
+/// `pause --for`.
+pub fn pause_length(given: Option<&OsStr>) -> Result<Duration> {
+    let Some(text) = given else { return Ok(DEFAULT_PAUSE) };
+    let length = Some(option_duration("--for", text)?).filter(|length| PAUSES.contains(length));
+    length.ok_or_else(|| usage(format!("--for {}: a pause is 1s to 30d", quote(text.as_bytes()))))
+}
+
+/// The runs around this process.
+pub fn outer_runs() -> OuterRuns {
+    OuterRuns::parse(&variable("REDLOCK_RUN_HELD").unwrap_or_default().to_string_lossy())
 }
 
 /// `if_too_long` makes a hint from the value.

@@ -31,7 +31,8 @@ mod zone;
 
 pub use command::{CannotRun, cannot_run};
 pub use lock::{
-    MOST_SLOTS, acquire_ttl, existing_key, holder, key, newest_number, note, slots, token, ttl, wait_limit,
+    MOST_SLOTS, acquire_ttl, existing_key, holder, key, newest_number, note, outer_runs, pause_length, slots,
+    token, ttl, wait_limit,
 };
 pub use login::loose_password_file;
 pub use run::{RunConfig, Verbosity};

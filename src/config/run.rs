@@ -10,9 +10,7 @@ use crate::child::signal_number;
 use crate::cli::{OutputArgs, RunArgs, incomplete};
 use crate::escape::quote;
 use crate::exit_status::{ExitStatus, contradiction, usage};
-use crate::lease::{
-    Condition, Fingerprint, Holder, OuterRuns, Reader, Schedule, ScheduledTick, SideKey, Timing, up_to,
-};
+use crate::lease::{Condition, Fingerprint, Holder, Reader, Schedule, ScheduledTick, SideKey, Timing, up_to};
 use crate::lock::LockOptions;
 use crate::node::Nodes;
 use std::ffi::{CString, OsStr, OsString};
@@ -99,14 +97,13 @@ impl RunConfig {
         let fingerprint = fingerprint.with_script(script.map(OsStrExt::as_bytes));
         let argv = command.into_iter().map(|word| CString::new(word.into_vec()));
         let argv: Result<Vec<_>, _> = argv.collect();
-        let outer_runs = variable("REDLOCK_RUN_HELD").unwrap_or_default();
         let config = Self {
             options: LockOptions {
                 slots: (1..=slots).map(|number| key.slot(number)).collect(),
                 first_slot: first_slot(slots),
                 timing,
                 holder,
-                outer_runs: OuterRuns::parse(&outer_runs.to_string_lossy()),
+                outer_runs: super::lock::outer_runs(),
                 condition: ticks.condition.or(newest.map(Condition::Newest)),
                 wait_limit,
             },

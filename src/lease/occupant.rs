@@ -35,6 +35,11 @@ impl Occupant {
         }
     }
 
+    /// Whether `redlock-run pause` has the lock.
+    pub const fn is_pause(&self) -> bool {
+        matches!(self, Self::Acquire(Holder { pause: true, .. }))
+    }
+
     /// Who has the lock, if that is redlock-run.
     pub const fn holder(&self) -> Option<&Holder> {
         match self {

@@ -130,8 +130,15 @@ fn merged(found: &[KeyState], nodes: usize) -> KeyState {
     let last = found.iter().filter_map(|one| one.last.as_ref());
     let last = last.max_by_key(|last| (last.fencing, last.end == RunEnd::Lost(true)));
     let ticks = found.iter().filter_map(|one| one.tick.as_ref());
+    let mut busy = agreed(found.iter().map(|one| &one.busy), nodes);
+    // A node that has missed `resume` costs the lock its spare node, for days.
+    if let (Occupant::Nobody, Some(one)) =
+        (&busy.occupant, found.iter().find(|one| one.busy.occupant.is_pause()))
+    {
+        busy = one.busy.clone();
+    }
     KeyState {
-        busy: agreed(found.iter().map(|one| &one.busy), nodes),
+        busy,
         // The node with the newest record may have been down during the last success, and the second release omits it.
         last: last.map(|last| Record { succeeded: history.last_success(), ..last.clone() }),
         tick: ticks.max_by_key(|tick_record| tick_record.tick.requested_at).cloned(),

@@ -53,10 +53,12 @@
 mod acquire;
 mod begin;
 mod bell;
+mod everywhere;
 mod inspect;
 mod intervene;
 mod listing;
 mod options;
+mod pause;
 mod release;
 mod renewer;
 mod retry;
@@ -66,10 +68,12 @@ mod several;
 mod three_answers;
 
 pub use acquire::Acquisition;
+pub use everywhere::{Everywhere, everywhere};
 pub use inspect::{inspect, read_each};
 pub use intervene::{Asked, Forced, ask_to_stop, force, joined_runs};
 pub use listing::{Search, used};
 pub use options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
+pub use pause::{NotPaused, Pausing};
 pub use release::{Released, release};
 pub use renewer::{LeaseEvent, NewOwner, OnExtended, Renewer, RenewerFds};
 pub use retry::retrying;

@@ -1,13 +1,13 @@
 //! `acquire`: takes locks that span several steps of a script or CI job, and so outlive this process.
 
 use super::client::Client;
-use super::names::{Names, find, read};
+use super::names::{Names, find, none_matches, read};
 use super::slots::first_of_slots;
 use super::stdout::write;
 use crate::cli::AcquireArgs;
 use crate::clock::BootTime;
 use crate::config;
-use crate::escape::{quote, shell_word};
+use crate::escape::shell_word;
 use crate::exit_status::{Ending, ExitStatus, contradiction, usage};
 use crate::lease::{Batch, Condition, Holder, Key, OuterRuns, Timing, Token};
 use crate::lock::{LockOptions, NotAcquired, NotTaken, WaitLimit, acquire_all, give_back};
@@ -53,8 +53,7 @@ fn take(client: &mut Client, names: &Names, mut options: LockOptions) -> Result<
     }
     options.holder.batch = names.may_be_several().then(|| Batch { names: names.hash(), locks: keys.len() });
     if let Some(pattern) = unmatched {
-        let fact = format!("no lock matches {}", quote(pattern));
-        return Err(usage(fact).hint("redlock-run status lists the known locks").into());
+        return Err(none_matches(pattern).into());
     }
     let mut told = None;
     let outcome = acquire_all(&mut client.nodes, &keys, &options, &mut client.signals, &mut |key, busy| {

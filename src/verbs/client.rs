@@ -1,4 +1,4 @@
-//! What `acquire`, `release` and `stop` share: their nodes, and how a signal or a fault ends them.
+//! What the verbs that write share: their nodes, and how a signal or a fault ends them.
 
 use crate::child::inherited::was_ignored;
 use crate::cli::ServerArgs;
@@ -11,6 +11,10 @@ use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+/// How long to retry while Redis is unreachable. Unlike a run's lock, what these verbs leave may stay for hours.
+pub(super) const RETRY_FOR: Duration = Duration::from_secs(10);
 
 pub(super) struct Client<'a> {
     pub(super) nodes: Nodes,
@@ -40,4 +44,12 @@ impl Client<'_> {
             messages::no_redis_named();
         }
     }
+}
+
+/// Fails if a node has missed a request that all must get. `result` says what that may lead to.
+pub(super) fn missed_by(nodes: Vec<(usize, Fault)>, result: &str) -> Result<(), Fault> {
+    let faults: Vec<_> = nodes.into_iter().map(|(_, fault)| fault).collect();
+    let mut fault = Fault::joined(result, &faults);
+    fault.hint.get_or_insert_with(|| "run this again once it answers".to_owned());
+    if faults.is_empty() { Ok(()) } else { Err(fault) }
 }

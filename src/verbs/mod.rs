@@ -5,9 +5,12 @@ mod acquire;
 mod check;
 mod client;
 mod complete;
+mod forget;
 mod manual;
 mod names;
+mod pause;
 mod release;
+mod resume;
 mod search;
 mod slots;
 mod status;
@@ -25,6 +28,9 @@ pub fn carry_out(verb: &Verb) -> Result<Ending> {
         Verb::Acquire(args) => acquire::acquire(args),
         Verb::Release(args) => release::release(args),
         Verb::Stop(args) => stop::stop(args),
+        Verb::Pause(args) => pause::pause(args),
+        Verb::Resume(args) => resume::resume(args),
+        Verb::Forget(args) => forget::forget(args),
         Verb::Completions(args) => print(completions(args.shell)),
         Verb::Man => print(manual::man()?),
     }

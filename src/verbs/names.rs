@@ -4,8 +4,8 @@ use super::client::Client;
 use super::search::list;
 use super::slots::with_all_slots;
 use crate::clock::BootTime;
-use crate::escape::shell_word;
-use crate::exit_status::UserError;
+use crate::escape::{quote, shell_word};
+use crate::exit_status::{UserError, usage};
 use crate::lease::{Key, Pattern, hash};
 use crate::lock::retrying;
 use crate::node::{Fault, Interrupt, Nodes};
@@ -63,7 +63,30 @@ impl Names {
 /// any. Unless a single exact key was given, a lock with slots is returned with all of them.
 /// Outlasts an outage until `until`.
 pub(super) fn find<'a>(client: &mut Client, names: &'a Names, until: BootTime) -> Result<Found<'a>, Fault> {
-    retrying(until, &mut client.signals, |signals| find_once(&mut client.nodes, names, signals))
+    retrying(until, &mut client.signals, |signals| {
+        find_once(&mut client.nodes, names, names.may_be_several(), signals)
+    })
+}
+
+/// Like [`find`], but even a single exact key stands for all slots of its lock.
+pub(super) fn find_whole<'a>(
+    client: &mut Client,
+    names: &'a Names,
+    until: BootTime,
+) -> Result<Found<'a>, Fault> {
+    retrying(until, &mut client.signals, |signals| find_once(&mut client.nodes, names, true, signals))
+}
+
+pub(super) fn none_matches(pattern: &[u8]) -> UserError {
+    usage(format!("no lock matches {}", quote(pattern))).hint("redlock-run status lists the known locks")
+}
+
+/// As in `13 jobs`, with its verb: all slots of a lock are one job.
+pub(super) fn jobs<'a>(keys: impl Iterator<Item = &'a Key>) -> (String, &'static str) {
+    match keys.map(Key::without_slot).collect::<BTreeSet<_>>().len() {
+        1 => ("1 job".to_owned(), "is"),
+        count => (format!("{count} jobs"), "are"),
+    }
 }
 
 type Found<'a> = (Vec<Key>, Option<&'a [u8]>);
@@ -71,16 +94,14 @@ type Found<'a> = (Vec<Key>, Option<&'a [u8]>);
 fn find_once<'a>(
     nodes: &mut Nodes,
     names: &'a Names,
+    with_slots: bool,
     signals: &mut dyn Interrupt,
 ) -> Result<Found<'a>, Fault> {
     let patterns: Vec<_> = names.patterns.iter().map(|text| Pattern::new(text)).collect();
     let listed = list(nodes, &patterns, signals)?;
     let matches_none = |pattern: &Pattern| !listed.iter().any(|key| pattern.matches(key));
     let unmatched = patterns.iter().rposition(matches_none).map(|at| names.patterns[at].as_slice());
-    let keys = if names.may_be_several() {
-        with_all_slots(nodes, &names.keys, listed, signals)?
-    } else {
-        names.keys.clone()
-    };
+    let keys =
+        if with_slots { with_all_slots(nodes, &names.keys, listed, signals)? } else { names.keys.clone() };
     Ok((keys.into_iter().collect(), unmatched))
 }

@@ -1,6 +1,6 @@
 //! `release`: frees locks taken by `acquire`, or with `--force` a lock whose holder is gone.
 
-use super::client::Client;
+use super::client::{Client, RETRY_FOR};
 use super::names::{self, Names};
 use crate::cli::ReleaseArgs;
 use crate::clock::BootTime;
@@ -14,10 +14,6 @@ use crate::stderr::{flush, say};
 use anyhow::{Context, Result};
 use std::io::{BufRead, IsTerminal};
 use std::os::fd::AsFd;
-use std::time::Duration;
-
-/// How long to retry while Redis is unreachable. Unlike a run's lock, this one may not expire for hours.
-const RETRY_FOR: Duration = Duration::from_secs(10);
 
 const ONE_AT_A_TIME: &str = "--force releases one lock at a time, by its exact name";
 

@@ -7,6 +7,7 @@
 //! | `intervene` | ending another's run, or taking its lock |
 //! | `wait`, `line` | waiting for a release; the line of waiters |
 //! | `inspect`, `listing` | who has a lock; which locks there are |
+//! | `pause` | pausing, resuming and forgetting a lock |
 //! | `check` | what only `redlock-run check` asks |
 //! | `script` | how the Lua scripts are put together and sent |
 
@@ -18,6 +19,7 @@ mod inspect;
 mod intervene;
 mod line;
 mod listing;
+mod pause;
 mod release;
 mod script;
 mod wait;
@@ -32,6 +34,7 @@ pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Reading};
 pub use intervene::{Holders, StopKind, delete_lock, request_stop};
 pub use line::{FOR_THE_LINE, Leave, Place, Rank, Turn, Watcher, ring};
 pub use listing::{Beginning, Expires, Found, SCAN_PAGE, Scan, Trace};
+pub use pause::{Forget, Forgotten, Pause, Paused, Resume};
 pub use release::{FinishedTick, Freed, Release, RunRecords, StoppedTick};
 pub use script::KeyNames;
 pub use wait::{AwaitRelease, Woken, put_back};

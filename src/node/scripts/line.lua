@@ -50,7 +50,8 @@ local function enter(ticket, pause, freed, who)
   local ring, call_ends = {}, nil
   local function call(entry)
     local theirs, due, is_called = parts(entry)
-    if not is_called then
+    -- A pause asks by itself, and must not lose the front for being late once.
+    if not is_called and tonumber(theirs) ~= 0 then
       due = math.min(due, now + CALL)
       put(entry, theirs, due, '!' .. entry:match('^%d+ %d+ .(.*)'))
       ring[#ring + 1] = theirs

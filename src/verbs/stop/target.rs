@@ -102,6 +102,14 @@ fn why_no_job(key: &Key, found: &KeyState) -> (String, ExitStatus) {
         Occupant::Nobody | Occupant::Readers(_) => {
             (format!("lock {key} is free: no job holds it"), ExitStatus::Negative)
         }
+        pause if pause.is_pause() => {
+            let resume =
+                hint(&format!("to lift the pause: redlock-run resume {}", argument(&key.without_slot())));
+            (
+                format!("{}: there is no job to end\n{resume}", messages::held_by(key, &found.busy)),
+                ExitStatus::Negative,
+            )
+        }
         Occupant::Acquire(_) => {
             let release = hint(&format!("to free the lock: redlock-run release --force {}", argument(key)));
             let fact = messages::held_by(key, &found.busy);

@@ -1,0 +1,69 @@
+//! Requests for which a majority is not enough: what stays on one node would still be shown.
+
+use crate::clock::BootTime;
+use crate::lease::{Backoff, SideKey};
+use crate::node::{Denied, Fault, FaultKind, Interrupt, Interrupted, Nodes, Request, pause};
+use std::time::Duration;
+
+/// How long a node that fails is tried again. Somebody is waiting at the prompt.
+const RETRY_FOR: Duration = Duration::from_secs(2);
+
+/// What the nodes have made of some requests.
+pub struct Everywhere<T> {
+    /// For each request, the first reply of each node that has given one.
+    pub replies: Vec<Vec<T>>,
+    /// The nodes that have missed a request, each with its index.
+    pub missed: Vec<(usize, Fault)>,
+    /// A reply was lost, so a later one may not tell what that request has done.
+    pub is_unsure: bool,
+}
+
+/// Sends each request to every node, and again for a while where that fails. If keys are refused, goes on without
+/// `optional` side keys, one after the other.
+pub fn everywhere<R: Request>(
+    nodes: &mut Nodes,
+    requests: &[R],
+    optional: &[SideKey],
+    interrupt: &mut dyn Interrupt,
+) -> Result<Everywhere<R::Reply>, Interrupted> {
+    let (mut between, mut until) = (Backoff::new(Duration::from_millis(20), RETRY_FOR / 4), None);
+    let mut replies: Vec<Vec<Option<R::Reply>>> = requests.iter().map(|_| Vec::new()).collect();
+    let (mut open, mut is_unsure): (Vec<_>, _) = ((0..requests.len()).collect(), false);
+    loop {
+        let again: Vec<_> = open.iter().map(|at| &requests[*at]).collect();
+        let mut missed: Vec<(usize, Fault)> = Vec::new();
+        for (at, answers) in open.iter().zip(nodes.ask_each(&again, BootTime::NEVER, interrupt)?) {
+            replies[*at].resize_with(answers.len(), || None);
+            let nodes = replies[*at].iter_mut().zip(answers).enumerate();
+            for (index, (reply, answer)) in nodes.filter(|(_, (reply, _))| reply.is_none()) {
+                match answer {
+                    Some(Ok(answer)) => *reply = Some(answer.reply),
+                    Some(Err(fault)) if missed.iter().all(|(known, _)| *known != index) => {
+                        missed.push((index, fault))
+                    }
+                    _ => {}
+                }
+            }
+        }
+        open.retain(|at| replies[*at].iter().any(Option::is_none));
+        is_unsure |= missed.iter().any(|(_, fault)| fault.maybe_done);
+        let until = *until.get_or_insert(BootTime::now() + RETRY_FOR);
+        if missed.iter().any(|(_, fault)| does_without(nodes, optional, fault)) {
+            continue;
+        }
+        if !missed.iter().any(|(_, fault)| fault.kind.is_temporary()) || BootTime::now() >= until {
+            let replies =
+                replies.into_iter().map(|replies| replies.into_iter().flatten().collect()).collect();
+            return Ok(Everywhere { replies, missed, is_unsure });
+        }
+        pause(until.min(BootTime::now() + between.pause()), interrupt)?;
+    }
+}
+
+/// If `fault` is the refusal of a key, stops using the first of the `optional` side keys that is still in use. Returns
+/// whether it is worth trying again.
+pub(super) fn does_without(nodes: &mut Nodes, optional: &[SideKey], fault: &Fault) -> bool {
+    let next = optional.iter().find(|side_key| nodes.may_use(**side_key));
+    let next = next.filter(|_| fault.kind == FaultKind::Denied(Denied::Key));
+    next.inspect(|side_key| nodes.without(&[**side_key])).is_some()
+}
