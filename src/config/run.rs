@@ -83,6 +83,7 @@ impl RunConfig {
         if args.shared {
             let others = [
                 ("--exclusive", args.exclusive),
+                ("--note", args.note.is_some()),
                 ("--slots", args.slots.is_some()),
                 ("--once-per", args.once_per.is_some()),
                 ("--schedule", args.schedule.is_some()),

@@ -25,6 +25,7 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
     ("--shared", "--once-per"),
     ("--shared", "--schedule"),
     ("--shared", "--newest"),
+    ("--shared", "--note"),
 ];
 
 pub(super) const ENTRIES: &[Entry] = &[
@@ -61,7 +62,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     entry("--conflict-exit-code", "9", |scene| scene.busy(2).with("--wait", "0").gives_up())
         .nested(Nested::HasNone),
     entry("--on-lost", "warn", |scene| {
-        let scene = scene.with("--ttl", "1500ms");
+        let scene = scene.with("--ttl", "3s");
         scene.holding("").is_some_and(|mut run| {
             scene.redis().send(&["DEL", &scene.key]);
             scene.soon(|| run.stderr_so_far().contains("lost lock")) && scene.never(|| run.status().is_some())
@@ -78,7 +79,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         })
     }),
     entry("--signal", "USR1", |scene| {
-        let scene = scene.with("--ttl", "1500ms");
+        let scene = scene.with("--ttl", "3s").with("--kill-after", "1500ms");
         scene.holding("trap 'echo USR1; kill $!; exit' USR1").is_some_and(|run| {
             if scene.has("--on-lost") {
                 let _ = scene.other(&["stop", "--wait", "1ms", &scene.key]).finish();
