@@ -1,7 +1,9 @@
 //! One of the runs that share a lock (`--shared`), as the lock's value lists it.
 
 use super::{Holder, Token};
+use crate::duration::millis;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use std::time::Duration;
 
 /// What would end a share, a part of it, or the JSON string that it stands in.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'\\').add(b',').add(b'%');
@@ -25,6 +27,15 @@ impl Reader {
             holder.pid,
             utf8_percent_encode(&job, ESCAPED)
         )
+    }
+
+    /// Those of the `shares` that have not lapsed. The lock expires with the latest, which tells the time by Redis's clock.
+    pub fn living(shares: &str, expires_in: Option<Duration>) -> Vec<Self> {
+        let mut readers: Vec<_> = shares.split(' ').filter_map(Self::parse).collect();
+        let latest = readers.iter().map(|reader| reader.due).max().unwrap_or_default();
+        let now = latest.saturating_sub(expires_in.map_or(latest, millis));
+        readers.retain(|reader| reader.due >= now);
+        readers
     }
 
     /// Reads a share: `TOKEN:DUE:WHO`.

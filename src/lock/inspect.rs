@@ -2,7 +2,7 @@
 
 use super::round::fault_of;
 use crate::clock::BootTime;
-use crate::lease::{History, Key, Occupant, Record, RunEnd, SideKey, Votes};
+use crate::lease::{History, InLine, Key, Occupant, Reader, Record, RunEnd, SideKey, Votes};
 use crate::node::{Answers, Busy, Denied, Fault, FaultKind, Inspect, Interrupt, KeyState, Nodes, Reading};
 
 /// Returns the value that a majority of the nodes stores at the key, with the newest records that any node has at
@@ -144,9 +144,34 @@ fn merged(found: &[KeyState], nodes: usize) -> KeyState {
         tick: ticks.max_by_key(|tick_record| tick_record.tick.requested_at).cloned(),
         newest: found.iter().filter_map(|one| one.newest.clone()).max_by_key(|newest| newest.number),
         was_taken: found.iter().any(|one| one.was_taken),
+        waiting: waiting(found),
+        readers: readers(found, nodes),
         refused: Vec::new(),
         history,
     }
+}
+
+/// Whoever stands in line on any node.
+fn waiting(found: &[KeyState]) -> Option<Vec<InLine>> {
+    let mut lines = found.iter().filter_map(|one| one.waiting.as_ref()).peekable();
+    lines.peek()?;
+    let mut all: Vec<_> = lines.flatten().cloned().collect();
+    all.sort_by_key(|waiter| waiter.ticket);
+    all.dedup_by_key(|waiter| waiter.ticket);
+    Some(all)
+}
+
+/// The readers whose share a majority of the `nodes` may have.
+fn readers(found: &[KeyState], nodes: usize) -> Vec<Reader> {
+    let mut readers: Vec<Reader> = Vec::new();
+    for reader in found.iter().flat_map(|one| &one.readers) {
+        let is_among = |others: &[Reader]| others.iter().any(|other| other.token == reader.token);
+        let lacking = found.iter().filter(|one| !is_among(&one.readers)).count();
+        if nodes - lacking >= Votes::majority(nodes) && !is_among(&readers) {
+            readers.push(reader.clone());
+        }
+    }
+    readers
 }
 
 /// The lock that a majority of the `nodes` may have, given what some of them have answered.

@@ -42,6 +42,8 @@ mod slips;
 mod status;
 /// `status` on a terminal.
 mod status_for_people;
+/// `status` of waiters and readers.
+mod status_of_several;
 /// A stderr that is closed or full.
 mod stderr_trouble;
 /// The forms and precedence of Redis addresses.

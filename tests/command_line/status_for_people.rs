@@ -39,6 +39,12 @@ impl Fleet {
         fleet.tick("cleanup", 4 * MINUTE, 5 * MINUTE);
         fleet.ended("deploy", "ci-4", DAY, 220, ok);
         fleet.held("deploy", "ci-7", 5 * MINUTE, &format!(r#"{job},"note":"https://ci.example.com/7""#), 30);
+        for place in 1..=2 {
+            let (ticket, due) = ((now - 200 + place) * 1_000_000, (now + 9) * 1000);
+            let entry =
+                format!(r#"{ticket}0000 {due} - {{{},{job}}}"#, fleet.holder(&format!("ci-{place}"), 0));
+            fleet.server.redis.send(&["ZADD", "deploy:intent", "0", &entry]);
+        }
         fleet.ended("export", "web2", HOUR, 12, r#""signal":"SIGTERM","cause":"stop""#);
         fleet.ended("import", "web2.eu.example.com", 3 * HOUR, 129, r#""signal":"SIGKILL""#);
         fleet.held("import", "web3", 20 * MINUTE, &format!(r#"{job},"stop":true"#), 30);
@@ -103,11 +109,10 @@ impl Fleet {
 
 #[test]
 fn a_fleet_in_every_state_can_be_read_at_80_and_at_120_columns() {
-    let fleet = Fleet::new();
     let snapshots =
         [(80, include_str!("../fixtures/status-80.txt")), (120, include_str!("../fixtures/status-120.txt"))];
     for (width, snapshot) in snapshots {
-        let shown = fleet.shown(width, "redlock-run status");
+        let shown = Fleet::new().shown(width, "redlock-run status");
         assert!(shown == snapshot, "at {width} columns:\n{shown}");
     }
 }
@@ -170,13 +175,17 @@ exit 3  today 03:00  41s   root@web2
 ";
     assert_eq!(fleet.shown(80, "redlock-run status nightly"), expected);
     for (key, parts) in [
-        ("deploy", &["deploy: running 5m on ci-7\n", "Holder: root@ci-7 (pid 4211, job), today 11:55\n"][..]),
+        (
+            "deploy",
+            &["deploy: running 5m on ci-7, 2 wait\n", "Holder: root@ci-7 (pid 4211, job), today 11:55\n"][..],
+        ),
         ("deploy", &["Note: https://ci.example.com/7\n", "unless it is renewed", "Success: yesterday 12:00"]),
+        ("deploy", &["Waiting: root@ci-1 (pid 4211, job), for 3m\n   Waiting: root@ci-2 "]),
         ("import", &["import: stopping on web3\n", "the job was asked to end"]),
         ("report", &["report: overdue\n", "Next: was due today 09:00\n", "no end  began today 09:00"]),
         ("export", &["stopped (died of SIGTERM)"]),
     ] {
-        let shown = fleet.shown(80, &format!("redlock-run status {key}"));
+        let shown = Fleet::new().shown(80, &format!("redlock-run status {key}"));
         assert!(parts.iter().all(|part| shown.contains(part)), "{shown}");
     }
 }

@@ -3,7 +3,7 @@
 use super::line::Place;
 use super::script::{INSPECT, KeyNames, call};
 use super::{Question, Request, TO_INSPECT, YesNoRequest, left, text};
-use crate::lease::{History, Key, Newest, Occupant, Record, SideKey, TickRecord};
+use crate::lease::{History, InLine, Key, Newest, Occupant, Reader, Record, SideKey, TickRecord};
 use crate::node::cluster::Cluster;
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
@@ -61,7 +61,7 @@ pub struct Inspect<'a> {
 /// What to read besides the lock.
 #[derive(Clone, Copy)]
 pub struct Reading<'a> {
-    /// Any of `K:last`, `K:runs`, `K:tick`, `K:newest` and `K:fence`.
+    /// Any of `K:last`, `K:runs`, `K:tick`, `K:newest`, `K:fence` and `K:intent`.
     pub side_keys: &'a [SideKey],
     /// Whether to read all of `K:runs`, or only as far as its newest success.
     pub all_runs: bool,
@@ -77,14 +77,18 @@ impl Request for Inspect<'_> {
 
     fn read(&self, reply: Value) -> Result<KeyState, Fault> {
         let Value::Array(parts) = reply else { return Err(Fault::unexpected()) };
-        let [kind, Value::Int(pttl), Value::BulkString(value), last, runs, tick, newest, fence] =
+        let [kind, Value::Int(pttl), Value::BulkString(value), last, runs, tick, newest, fence, line, shares] =
             parts.as_slice()
         else {
             return Err(Fault::unexpected());
         };
         let busy = Busy::read(kind, *pttl, value)?;
         let last = serde_json::from_str(&text(last)?).ok();
+        let entries =
+            |entries: &[Value]| entries.iter().filter_map(|it| InLine::parse(&text(it).ok()?)).collect();
         Ok(KeyState {
+            waiting: line.as_sequence().map(entries),
+            readers: Reader::living(&text(shares)?, busy.expires_in),
             history: History::read(&text(runs)?, busy.occupant.holder(), last.as_ref()),
             busy,
             last,
@@ -114,6 +118,10 @@ pub struct KeyState {
     pub newest: Option<Box<Newest>>,
     /// Whether it has a fencing token, which `acquire` leaves too.
     pub was_taken: bool,
+    /// Who stands in line, the first first. `None`: that was not asked, or this user may not see it.
+    pub waiting: Option<Vec<InLine>>,
+    /// Who shares it with `--shared`.
+    pub readers: Vec<Reader>,
     /// The side keys that this user may not read, and why.
     pub refused: Vec<(SideKey, Fault)>,
 }

@@ -6,14 +6,17 @@ use super::run::Run;
 use super::screen::{Cell, Screen, Tone};
 use super::state::{Lock, State};
 use super::table;
-use super::words::when;
+use super::words::{roughly, when};
 use crate::duration::show;
 use crate::escape::{escape, shell_word};
-use crate::lease::{Holder, Occupant};
+use crate::lease::{Holder, InLine, Occupant};
 use std::fmt::Write as _;
 
 /// How many runs are shown; `--history` has the others.
 const RUNS: usize = 5;
+
+/// How many readers, and how many waiters, are shown; `--json` has all.
+const NAMES: usize = 10;
 
 pub(super) fn text(screen: Screen, grid: &mut Grid, lock: &Lock) -> String {
     let mut text = String::new();
@@ -23,6 +26,12 @@ pub(super) fn text(screen: Screen, grid: &mut Grid, lock: &Lock) -> String {
             (screen.paint(Tone::Heading, &name), screen.paint(standing.tone, &standing.text));
         let _ = writeln!(text, "{name}: {standing}");
         text.extend(facts(slot).into_iter().map(|(label, cell)| fact(screen, label, &cell)));
+        text += &list(
+            screen,
+            "Reader",
+            &slot.readers().iter().map(|it| it.holder.describe()).collect::<Vec<_>>(),
+        );
+        text += &list(screen, "Waiting", &waiting(slot));
     }
     if lock.is_unknown() {
         return text + "Redis knows no lock of this name: redlock-run status lists those that it knows\n";
@@ -46,6 +55,29 @@ pub(super) fn text(screen: Screen, grid: &mut Grid, lock: &Lock) -> String {
 /// The terminal wraps a long line: a note may be a link, which is of no use if it is cut.
 fn fact(screen: Screen, label: &str, cell: &Cell) -> String {
     format!("{label:>10}: {}\n", screen.paint(cell.tone, &cell.text))
+}
+
+fn list(screen: Screen, label: &str, names: &[String]) -> String {
+    let more = (names.len() > NAMES).then(|| format!("and {} more", names.len() - NAMES));
+    names.iter().take(NAMES).cloned().chain(more).map(|name| fact(screen, label, &name.into())).collect()
+}
+
+/// In the order of the line.
+fn waiting(slot: &State) -> Vec<String> {
+    let Some(line) = slot.waiting() else {
+        return vec!["unknown: that needs the rights +zrange +time, and the key KEY:intent".to_owned()];
+    };
+    let waiter = |waiter: &InLine| match waiter.ticket.since() {
+        Some(since) => {
+            format!(
+                "{}, for {}",
+                waiter.holder.describe(),
+                roughly(slot.now.duration_since(since).unwrap_or_default())
+            )
+        }
+        None => format!("{}, to pause it", waiter.holder.describe()),
+    };
+    line.iter().map(waiter).collect()
 }
 
 fn facts(slot: &State) -> Vec<(&'static str, Cell)> {

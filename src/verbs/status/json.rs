@@ -5,7 +5,7 @@ use super::state::{Lock, State};
 use crate::calendar::in_utc;
 use crate::duration::millis;
 use crate::escape::reorders;
-use crate::lease::{Holder, Occupant};
+use crate::lease::{Holder, InLine, Occupant};
 use serde::Serialize;
 use serde_json::{Result, Value};
 use std::fmt::Write as _;
@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 struct Slot<'a> {
     key: &'a str,
     state: &'static str,
-    /// Absent for a lock of another tool.
+    /// Absent for a lock of another tool, or of readers.
     #[serde(flatten)]
     holder: Option<Holder>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,9 +36,41 @@ struct Slot<'a> {
     overdue: bool,
     paused: bool,
     stopping: bool,
+    /// The first in line first; null if the user may not see the line.
+    waiting: Option<Vec<Waiter<'a>>>,
+    shared: bool,
+    /// Only if it is shared.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    readers: Vec<Who<'a>>,
     /// With a check: why the lock fails it.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     problems: &'a [String],
+}
+
+#[derive(Serialize)]
+struct Who<'a> {
+    holder: &'a str,
+    pid: u32,
+    program: &'a str,
+}
+
+#[derive(Serialize)]
+struct Waiter<'a> {
+    #[serde(flatten)]
+    who: Who<'a>,
+    since: Option<String>,
+}
+
+fn who(holder: &Holder) -> Who<'_> {
+    Who { holder: &holder.user_at_host, pid: holder.pid, program: &holder.program }
+}
+
+fn waiter(waiter: &InLine) -> Waiter<'_> {
+    // The ticket of a pause tells no time.
+    Waiter {
+        who: who(&waiter.holder),
+        since: waiter.ticket.since().or_else(|| waiter.holder.since()).map(in_utc),
+    }
 }
 
 /// A line for each slot.
@@ -66,6 +98,9 @@ fn slot(state: &State, problems: &[String]) -> Result<String> {
         overdue: state.is_overdue(),
         paused: state.is_paused(),
         stopping: state.is_stopping(),
+        waiting: state.waiting().map(|line| line.iter().map(waiter).collect()),
+        shared: state.is_shared(),
+        readers: state.readers().iter().map(|reader| who(&reader.holder)).collect(),
         problems,
     })
 }

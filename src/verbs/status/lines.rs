@@ -2,7 +2,7 @@
 
 use super::run::Run;
 use super::state::{Lock, State};
-use super::words::{facts, summary};
+use super::words::{facts, readers, summary, waiters};
 use crate::duration::show;
 use crate::escape::escape;
 use crate::lease::Occupant;
@@ -18,6 +18,7 @@ fn standing(state: &State) -> String {
     let text = match (state.occupant(), state.holder()) {
         (Occupant::Nobody, _) => return "free".to_owned(),
         (Occupant::Data(kind), _) => return format!("holds a {}", escape(kind.as_bytes())),
+        (Occupant::Readers(_), _) => format!("held by {}", readers(state)),
         (_, None) => "held by another tool".to_owned(),
         (_, Some(holder)) => {
             let since = state.held_for().map(|since| format!(" {}", show(since)));
@@ -25,7 +26,8 @@ fn standing(state: &State) -> String {
             format!("held{} by {}{}", since.unwrap_or_default(), holder.describe(), note.unwrap_or_default())
         }
     };
-    if state.found.busy.expires_in.is_none() { text + ", has no expiry" } else { text }
+    let expiry = if state.found.busy.expires_in.is_none() { ", has no expiry" } else { "" };
+    text + expiry + &waiters(state).map(|waiters| format!("; {waiters}")).unwrap_or_default()
 }
 
 /// A line of `--history`, with the name of the `lock` if there are several.

@@ -28,6 +28,11 @@ const GAUGES: &[(&str, &str, Of)] = &[
         "When its holder got it.",
         Of::Slot(|slot| seconds(slot.holder()?.since()?)),
     ),
+    (
+        "waiting",
+        "How many runs stand in line for it.",
+        Of::Slot(|slot| u32::try_from(slot.waiting()?.len()).ok().map(f64::from)),
+    ),
     ("paused", "Whether it is paused.", Of::Slot(|slot| Some(slot.is_paused().into()))),
     (
         "failed",

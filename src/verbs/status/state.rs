@@ -2,7 +2,7 @@
 
 use super::overdue::{Due, Step, due};
 use super::run::Run;
-use crate::lease::{Holder, Key, Occupant, Record, moment};
+use crate::lease::{Holder, InLine, Key, Occupant, Reader, Record, moment};
 use crate::node::KeyState;
 use std::time::{Duration, SystemTime};
 
@@ -66,8 +66,22 @@ impl State {
         &self.found.busy.occupant
     }
 
-    pub(super) const fn holder(&self) -> Option<&Holder> {
-        self.occupant().holder()
+    /// `None` also for readers, who are several.
+    pub(super) fn holder(&self) -> Option<&Holder> {
+        self.occupant().holder().filter(|_| !self.is_shared())
+    }
+
+    pub(super) const fn is_shared(&self) -> bool {
+        matches!(self.occupant(), Occupant::Readers(_))
+    }
+
+    pub(super) fn readers(&self) -> &[Reader] {
+        if self.is_shared() { &self.found.readers } else { &[] }
+    }
+
+    /// `None` if the user may not see the line.
+    pub(super) fn waiting(&self) -> Option<&[InLine]> {
+        self.found.waiting.as_deref()
     }
 
     pub(super) const fn is_free(&self) -> bool {
@@ -88,7 +102,7 @@ impl State {
 
     /// Whether redlock-run holds this slot or has recorded a run in it.
     pub(super) fn is_known(&self) -> bool {
-        self.holder().is_some() || self.last_run().is_some()
+        self.occupant().holder().is_some() || self.last_run().is_some()
     }
 
     /// `None` if the clocks disagree.

@@ -4,7 +4,7 @@ use super::grid::{Column, GONE, Grid, WHOLE};
 use super::run::Run;
 use super::screen::{Cell, Screen, Tone};
 use super::state::{Lock, State};
-use super::words::{facts, host, long_result, roughly, short_result, short_when};
+use super::words::{facts, host, long_result, readers, roughly, short_result, short_when, waiters};
 use crate::duration::show;
 use crate::escape::escape;
 use crate::lease::Occupant;
@@ -49,8 +49,13 @@ fn row(lock: &Lock, slot: &State) -> [Cell; 7] {
     ]
 }
 
-/// `idle`, `running 5m on ci-7`, `paused until 14:00`
+/// `idle`, `running 5m on ci-7, 2 wait`, `paused until 14:00`
 pub(super) fn standing(lock: &Lock, slot: &State) -> Cell {
+    let Cell { text, tone } = occupancy(lock, slot);
+    tone.of(text + &waiters(slot).map(|waiters| format!(", {waiters}")).unwrap_or_default())
+}
+
+fn occupancy(lock: &Lock, slot: &State) -> Cell {
     let until =
         || slot.expires_at().map_or_else(|| "for ever".into(), |end| format!("until {}", short_when(end)));
     match slot.occupant() {
@@ -68,7 +73,8 @@ pub(super) fn standing(lock: &Lock, slot: &State) -> Cell {
         }
         Occupant::Acquire(_) if slot.is_paused() => Tone::Notice.of(format!("paused {}", until())),
         Occupant::Acquire(_) => Tone::Notice.of(format!("acquired {}", until())),
-        Occupant::Readers(_) => Tone::Plain.of("shared"),
+        Occupant::Readers(_) if slot.is_stopping() => Tone::Notice.of(format!("stopping {}", readers(slot))),
+        Occupant::Readers(_) => Tone::Plain.of(format!("shared by {}", readers(slot))),
         Occupant::OtherTool | Occupant::Redisson => Tone::Notice.of("held by another tool"),
         Occupant::Data(kind) => Tone::Alarm.of(format!("holds a {}", escape(kind.as_bytes()))),
     }

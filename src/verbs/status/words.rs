@@ -1,6 +1,7 @@
 //! The words for runs, times and hosts.
 
 use super::run::Run;
+use super::state::State;
 use crate::calendar::local;
 use crate::duration::show;
 use crate::escape::escape;
@@ -88,6 +89,21 @@ pub(super) fn short_when(time: SystemTime) -> String {
 
 fn days_ahead(time: SystemTime) -> i64 {
     local(time).date().duration_since(local(SystemTime::now()).date()).as_hours() / 24
+}
+
+/// `1 waits`, `3 wait`; `None` if nobody is known to.
+pub(super) fn waiters(slot: &State) -> Option<String> {
+    match slot.waiting()?.len() {
+        0 => None,
+        1 => Some("1 waits".to_owned()),
+        count => Some(format!("{count} wait")),
+    }
+}
+
+/// `1 reader`, `3 readers`
+pub(super) fn readers(slot: &State) -> String {
+    let count = slot.readers().len();
+    format!("{count} reader{}", if count == 1 { "" } else { "s" })
 }
 
 /// In whole seconds, and from a minute on in whole minutes: `5m`.
