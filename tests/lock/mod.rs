@@ -20,6 +20,8 @@ mod foreign_keys;
 mod interop;
 /// Losing the lock: it is deleted or overwritten, or Redis stops replying.
 mod lease_loss;
+/// Waiters are served in order.
+mod line;
 /// Attempts whose replies are lost.
 mod lost_replies;
 /// Runs inside a run of the same key.
@@ -48,6 +50,8 @@ mod scheduled_runs;
 pub(crate) mod schedules;
 /// A majority of independent servers.
 mod several_nodes;
+/// `--shared`: readers together, a writer alone.
+mod shared;
 /// `--slots`: several runs at once.
 mod slots;
 /// `stop`: ending the job that holds a lock.
@@ -62,3 +66,5 @@ mod ticks;
 mod unfinished;
 /// Waiting for a held lock.
 mod wait;
+/// Puts runs in line, for `line` and `shared`.
+mod waiters;

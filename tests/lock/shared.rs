@@ -1,0 +1,241 @@
+//! `--shared`: readers together, a writer alone, and each reader with a lease of its own.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use nix::sys::signal::Signal::{SIGKILL, SIGSTOP, SIGTERM};
+
+use super::waiters::{Waiters, all_succeed, end};
+use crate::support::cluster::Cluster;
+use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS};
+use crate::support::lease::assert_dead_before;
+use crate::support::wait::{SOON, stays};
+use crate::support::{Server, stalls, wait_until};
+
+const SHARED: &[&str] = &["-s"];
+const BRIEFLY: &[&str] = &["-s", "--ttl", "3s"];
+
+/// When each share lapses, in the order of the stored value.
+fn shares(server: &Server) -> Vec<SystemTime> {
+    let Some(value) = server.redis.get(KEY) else { return Vec::new() };
+    let value: serde_json::Value = serde_json::from_str(&value).expect("JSON");
+    let tokens = value["token"].as_str().expect("tokens");
+    let due = |share: &str| share.split(':').nth(1).expect("a time").parse().expect("ms");
+    tokens
+        .split(' ')
+        .skip(1)
+        .map(|share| SystemTime::UNIX_EPOCH + Duration::from_millis(due(share)))
+        .collect()
+}
+
+fn assert_readers_share_and_a_writer_is_alone(waiters: &Waiters<'_>) {
+    let (first, second) = (waiters.holding(SHARED), waiters.holding(SHARED));
+    waiters.run(&["-n"], ":").finish().stderr_contains("--shared").expect_status(75);
+    let writer = waiters.wait("writer", &[], SLEEPS);
+    end(first);
+    stays("the writer waits for the second", Duration::from_millis(300), || waiters.served().is_empty());
+    waiters.hand_over(second, "writer", Duration::from_millis(600));
+    waiters.run(&["-s", "-n"], ":").finish().stderr_contains("is held by").expect_status(75);
+    end(writer);
+}
+
+#[test]
+fn readers_share_the_lock_and_a_writer_has_it_alone() {
+    let server = Server::start();
+    assert_readers_share_and_a_writer_is_alone(&Waiters::on(&server));
+    assert!(!server.redis.exists(KEY));
+}
+
+#[test]
+fn readers_share_the_lock_on_three_nodes() {
+    let servers = [Server::start(), Server::start(), Server::start()];
+    let urls = servers.each_ref().map(Server::url).join(" ");
+    assert_readers_share_and_a_writer_is_alone(&Waiters::at(urls, &servers));
+}
+
+#[test]
+fn readers_share_the_lock_in_a_cluster() {
+    let cluster = Cluster::start(0);
+    assert_readers_share_and_a_writer_is_alone(&Waiters::at(cluster.url(0), &cluster.servers));
+}
+
+#[test]
+fn a_reader_has_no_fencing_token_and_leaves_no_record() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let script = "echo ${REDLOCK_RUN_FENCING_TOKEN-none}; sleep 0.3; exit 3";
+    waiters.run(SHARED, script).finish().stdout("none\n").expect_status(3);
+    let keys: Vec<String> = server.redis.query(&["KEYS", "*"]);
+    assert!(keys.iter().all(|key| ["job:fence", "job:wake"].contains(&&**key)), "{keys:?}");
+    assert_ne!(waiters.run(&[], script).finish().stdout_text(), "none\n");
+}
+
+#[test]
+fn a_waiting_writer_keeps_later_readers_out() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let reader = waiters.holding(SHARED);
+    let writer = waiters.wait("writer", &[], ":");
+    waiters.run(&["-s", "-n"], ":").finish().any_output().expect_status(75);
+    let later = waiters.wait("reader", SHARED, ":");
+    waiters.hand_over(reader, "writer reader", SOON);
+    all_succeed([writer, later]);
+}
+
+#[test]
+fn a_killed_writer_keeps_readers_out_for_two_seconds() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let _reader = waiters.holding(SHARED);
+    let writer = waiters.wait("writer", &[], ":");
+    let _later = waiters.wait("reader", SHARED, ":");
+    stalls::watch();
+    writer.signal(SIGKILL);
+    let killed = Instant::now();
+    waiters.until_served("reader");
+    stalls::assert_within("the reader's start", killed, Duration::from_millis(3500));
+}
+
+#[test]
+fn readers_that_stand_together_in_line_run_together() {
+    let server = Server::start();
+    let (waiters, gate) = (Waiters::on(&server), Gate::new(&server));
+    let holder = waiters.holding(&[]);
+    let first = waiters.wait("w", &[], ":");
+    let readers: Vec<_> = (0..3).map(|_| waiters.wait("r", SHARED, &gate.wait())).collect();
+    let last = waiters.wait("w", &[], ":");
+    waiters.hand_over(holder, "w r r r", Duration::from_secs(1));
+    assert_eq!(shares(&server).len(), 3);
+    gate.open();
+    all_succeed(readers.into_iter().chain([first, last]));
+    assert_eq!(waiters.served(), "w r r r w");
+}
+
+#[test]
+fn the_share_of_a_lost_host_lapses_and_the_others_stay() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let (lost, mut alive) = (waiters.holding(BRIEFLY), waiters.holding(BRIEFLY));
+    lost.lose_host();
+    assert_eq!(shares(&server).len(), 2);
+    wait_until("its share has lapsed", SOON, || shares(&server).len() == 1);
+    alive.keeps_running(Duration::from_millis(100));
+    end(alive);
+    assert!(!server.redis.exists(KEY));
+}
+
+#[test]
+fn the_guard_of_a_killed_reader_ends_its_job_and_gives_back_its_share_alone() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let _other = waiters.holding(SHARED);
+    let mut killed = waiters.run(&["-s", "--ttl", "10m"], SLEEPS).spawn();
+    let job = killed.job();
+    killed.signal(SIGKILL);
+    wait_until("its share is given back", SOON, || shares(&server).len() == 1);
+    assert!(job.is_dead());
+    assert!(server.redis.pttl(KEY) <= 60_000, "the key lives as long as the share that is left");
+}
+
+#[test]
+fn the_job_of_a_stopped_reader_is_dead_before_its_share_lapses_though_the_key_lives_on() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let _other = waiters.holding(&["-s", "--ttl", "10m"]);
+    let mut stopped = waiters.run(BRIEFLY, IGNORES_TERM).spawn();
+    let job = stopped.job();
+    stopped.signal(SIGSTOP);
+    wait_until("it is stopped", SOON, || stopped.wrapper().state() == 'T');
+    assert_dead_before(shares(&server).into_iter().min().expect("two shares"), &[job]);
+}
+
+#[test]
+fn a_reader_whose_share_is_gone_loses_the_lock_and_leaves_a_writer_alone() {
+    let servers = [Server::start(), Server::start(), Server::start()];
+    let waiters = Waiters::at(servers.each_ref().map(Server::url).join(" "), &servers);
+    let mut reader = waiters.holding(BRIEFLY);
+    wait_until("all nodes have its share", SOON, || servers.iter().all(|it| it.redis.exists(KEY)));
+    let writer = r#"{"token":"11111111-1111-4111-8111-111111111111","holder":"u@h","pid":1,"program":"p"}"#;
+    servers[0].redis.send(&["SET", KEY, writer, "PX", "600000"]);
+    servers[1].redis.send(&["DEL", KEY]);
+    servers[2].redis.send(&["DEL", KEY]);
+    reader.finish().any_output().expect_status(79);
+    assert_eq!(servers[0].redis.get(KEY).as_deref(), Some(writer));
+}
+
+#[test]
+fn a_node_that_has_lost_a_share_gets_it_back() {
+    let servers = [Server::start(), Server::start(), Server::start()];
+    let waiters = Waiters::at(servers.each_ref().map(Server::url).join(" "), &servers);
+    let _readers = (waiters.holding(BRIEFLY), waiters.holding(BRIEFLY));
+    wait_until("all nodes have both", SOON, || servers.iter().all(|server| shares(server).len() == 2));
+    servers[0].redis.send(&["DEL", KEY]);
+    wait_until("both shares are back", SOON, || shares(&servers[0]).len() == 2);
+}
+
+#[test]
+fn a_reader_inside_a_reader_gets_a_share_of_its_own_past_the_line() {
+    let server = Server::start();
+    let (waiters, gate) = (Waiters::on(&server), Gate::new(&server));
+    let inner = "redlock-run -s -k job -- sh -c 'printf inner >served; exec sleep 600'";
+    let mut outer = waiters.run(SHARED, &format!("echo $$; {}; {inner}", gate.wait())).spawn();
+    outer.job();
+    let _writer = waiters.wait("writer", &[], ":");
+    gate.open();
+    waiters.until_served("inner");
+    assert_eq!(shares(&server).len(), 2);
+}
+
+#[test]
+fn a_reader_inside_a_writer_joins_it_and_keeps_others_out() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let inner = "redlock-run -s -k job --ttl 3s -- sleep 1.5 && echo $$";
+    let mut outer = waiters.run(&[], &format!("{inner}; exec sleep 600")).spawn();
+    outer.job();
+    waiters.run(&["-s", "-n"], ":").finish().any_output().expect_status(75);
+    end(outer);
+    assert!(!server.redis.exists(KEY));
+}
+
+#[test]
+fn a_writer_inside_a_reader_is_refused() {
+    let server = Server::start();
+    let outcome = Waiters::on(&server).run(SHARED, "redlock-run -k job -- echo ran").finish();
+    outcome.stderr_contains("add --shared here, or leave it out there").expect_status(78);
+}
+
+#[test]
+fn stop_ends_all_readers_and_spares_those_that_come_later() {
+    let server = Server::start();
+    let (waiters, gate) = (Waiters::on(&server), Gate::new(&server));
+    // While it ends, this job starts a reader of its own.
+    let inner = "redlock-run -s -k job -- printf 'inner ' >>served";
+    let script = format!("trap \"{}; {inner}; exit\" TERM; echo $$; sleep 600 & wait", gate.wait());
+    let mut slow = waiters.run(&["-s", "--ttl", "6s", "--kill-after", "1m"], &script).spawn();
+    slow.job();
+    let mut quick = waiters.holding(BRIEFLY);
+    let mut stop = waiters.verb(&["stop", "--wait", "1m", KEY]).spawn();
+    quick.finish().any_output().expect_signal(SIGTERM);
+    let mut later = waiters.wait("later", BRIEFLY, SLEEPS);
+    assert!(stop.status().is_none());
+    gate.open();
+    slow.finish().any_output().expect_status(0);
+    stop.finish().any_output().expect_status(0);
+    waiters.until_served("inner later");
+    later.keeps_running(Duration::from_millis(1500));
+}
+
+#[test]
+fn a_reader_waits_while_the_value_is_full() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let reader = waiters.holding(&["-s", "--ttl", "10m"]);
+    let value = server.redis.get(KEY).expect("a shared lock");
+    let share = value.split(['"', ' ']).nth(4).expect("a share");
+    let others = vec![format!("{}{}", "1".repeat(8), &share[8..]); 60_000 / share.len()].join(" ");
+    server.redis.send(&["SET", KEY, &value.replace(share, &format!("{share} {others}")), "PX", "600000"]);
+    let _late = waiters.wait("late", SHARED, ":");
+    server.redis.send(&["SET", KEY, &value, "PX", "600000"]);
+    waiters.until_served("late");
+    end(reader);
+}
