@@ -214,6 +214,9 @@ fn wrapper_command(plan: &Plan, context: &Context, log: Option<&str>, marker: &s
     if let Some(length) = plan.time_limit {
         words.extend(["--time-limit".to_owned(), format!("{}ms", length.as_millis())]);
     }
+    if plan.is_reader {
+        words.push("--shared".to_owned());
+    }
     if context.plant == Plant::NoGuard {
         words.push("--no-guard".to_owned());
     }

@@ -37,6 +37,8 @@ pub(crate) struct Plan {
     pub(crate) ttl: Duration,
     pub(crate) kill_after: Option<Duration>,
     pub(crate) time_limit: Option<Duration>,
+    /// The run has `--shared`. The other client is a writer.
+    pub(crate) is_reader: bool,
     /// The wrapper has a child from before its `exec`.
     pub(crate) had_child: bool,
     /// The proxy's initial mode. With `None`, the wrapper connects directly to Redis.
@@ -71,6 +73,7 @@ impl Plan {
             ttl,
             kill_after,
             time_limit: None,
+            is_reader: rng.chance(30),
             had_child: rng.chance(50),
             proxy: None,
             anchor: Anchor::Job,
@@ -241,6 +244,9 @@ impl fmt::Display for Plan {
         write!(f, "; job {}, at TERM {:?}", self.job.shape, self.job.on_term)?;
         if self.job.empty_env {
             write!(f, ", env -i")?;
+        }
+        if self.is_reader {
+            write!(f, "; a reader")?;
         }
         if self.had_child {
             write!(f, "; the wrapper had a child before")?;
