@@ -1,4 +1,4 @@
-//! A client starts one `redlock-run` after another with random options, and sends some of them KILL or TERM.
+//! A client starts one `redlock-run` after another with random options, and sends some of them KILL, TERM or STOP.
 
 use std::fs::File;
 use std::io;
@@ -24,13 +24,16 @@ use crate::support::rng::Rng;
 pub(crate) const LONGEST_TTL: u64 = 3000;
 const SHORTEST_TTL: u64 = 2000;
 
-/// No run takes as long as this: the longest wait is 4 s, the longest job 1.5 s, the longest release 2 s.
+/// No run takes as long as this: the longest wait is 12 s, stop 9 s, job 1.5 s and release 2 s.
 const LIMIT: Duration = Duration::from_secs(40);
 
 /// What all clients of a round share.
 pub(crate) struct Context {
     /// The program under test.
     pub(crate) program: String,
+    /// A released program that makes some of the writers.
+    pub(crate) old: Option<String>,
+    pub(crate) is_calm: bool,
     /// The URLs of each node.
     pub(crate) nodes: Vec<[String; 3]>,
     /// The jobs' shared stdout.
@@ -43,9 +46,19 @@ pub(crate) struct Context {
     pub(crate) end: Moment,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Writer,
+    Reader,
+    /// A writer of the released program, which knows no line.
+    OldWriter,
+}
+
 /// A finished run.
 pub(crate) struct Run {
     pub(crate) number: usize,
+    pub(crate) role: Role,
+    pub(crate) pid: u32,
     pub(crate) options: String,
     pub(crate) from: Moment,
     pub(crate) until: Moment,
@@ -73,7 +86,15 @@ fn run(context: &Context, rng: &mut Rng) -> Run {
     let number = context.next.fetch_add(1, Ordering::Relaxed);
     let mut options = vec![format!("--ttl={}ms", rng.number(SHORTEST_TTL..LONGEST_TTL + 1))];
     options.extend(context.nodes.iter().map(|urls| format!("--url={}", rng.one_of(&urls.each_ref()))));
+    let role = match rng.number(0..100) {
+        0..30 => Role::Reader,
+        30..48 if context.old.is_some() && !context.is_calm => Role::OldWriter,
+        _ => Role::Writer,
+    };
+    options.extend((role == Role::Reader).then(|| "--shared".into()));
     let waits = rng.chance(70).then(|| format!("--wait={}ms", rng.number(50..4000)));
+    // A run at the end of its wait takes a free lock out of turn, and would hide a line that is stuck.
+    let waits = if context.is_calm { Some("--wait=12s".into()) } else { waits };
     options.push(waits.unwrap_or_else(|| "--nonblock".into()));
     options.push(format!("--command-timeout={}ms", rng.one_of(&[100, 200, 1000])));
     let length = match rng.number(0..100) {
@@ -83,10 +104,15 @@ fn run(context: &Context, rng: &mut Rng) -> Run {
         // Long enough to need a renewal.
         _ => rng.number(800..1500),
     };
-    let planned_signal =
-        rng.chance(4).then(|| (rng.one_of(&[Signal::SIGKILL, Signal::SIGTERM]), millis(rng.number(0..300))));
+    let signals = [Signal::SIGKILL, Signal::SIGTERM, Signal::SIGSTOP];
+    let planned_signal = rng
+        .chance(if context.is_calm { 12 } else { 6 })
+        .then(|| (rng.one_of(&signals), millis(rng.number(0..300))));
+    let stopped_for =
+        if context.is_calm && rng.chance(10) { millis(9000) } else { millis(rng.number(0..3000)) };
 
-    let mut command = Command::new(&context.program);
+    let old = context.old.as_ref().filter(|_| role == Role::OldWriter);
+    let mut command = Command::new(old.unwrap_or(&context.program));
     command.args(&options).args(["-v", "--key", KEY, "--note", &number.to_string(), "--"]);
     command.args([&current_exe(), JOB, &number.to_string(), &length.to_string()]);
     command.env_clear().env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null());
@@ -97,14 +123,28 @@ fn run(context: &Context, rng: &mut Rng) -> Run {
     let mut status = planned_signal.and_then(|(_, after)| status_within(&mut child, after));
     let signal = planned_signal.filter(|_| status.is_none()).map(|(signal, _)| signal);
     if let Some(signal) = signal {
-        let _ = kill(Pid::from_raw(child.id().cast_signed()), signal);
+        let pid = Pid::from_raw(child.id().cast_signed());
+        let _ = kill(pid, signal);
+        if signal == Signal::SIGSTOP {
+            thread::sleep(stopped_for);
+            let _ = kill(pid, Signal::SIGCONT);
+        }
     }
     status = status.or_else(|| status_within(&mut child, LIMIT));
     if status.is_none() {
         let _ = child.kill();
         let _ = child.wait();
     }
-    Run { number, options: options.join(" "), from, until: Moment::now(), signal, status }
+    Run {
+        number,
+        role,
+        pid: child.id(),
+        options: options.join(" "),
+        from,
+        until: Moment::now(),
+        signal,
+        status,
+    }
 }
 
 /// The stderr file of run `number`.

@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     Freeze,
     /// The node's proxies inject a network fault.
     Network(Mode),
+    /// The line of waiters is deleted. That is no outage.
+    LineLoss,
 }
 
 const fn fault(name: &'static str, kind: Kind, min: u64, max: u64) -> Fault {
@@ -40,8 +42,11 @@ const fn network(name: &'static str, mode: Mode, max: u64) -> Fault {
     fault(name, Kind::Network(mode), 0, max)
 }
 
+pub(crate) const LOST_LINE: Fault = fault("lost-line", Kind::LineLoss, 0, 1);
+
 /// All faults. Those that are listed twice occur twice as often.
-pub(crate) const FAULTS: [Fault; 13] = [
+pub(crate) const FAULTS: [Fault; 14] = [
+    LOST_LINE,
     fault("crash", Kind::Crash, 0, 800),
     fault("crash", Kind::Crash, 0, 800),
     // The node stays down until every lease that it granted has expired.
@@ -82,7 +87,10 @@ pub(crate) fn inject_until(nodes: &mut [Node], faults: &[Fault], end: Moment, rn
                 let (min, max) = fault.lasts;
                 node.inject(fault, Duration::from_millis(rng.number(min..max)));
             }
-            next = Moment::now() + Duration::from_millis(rng.number(0..MAX_GAP));
+            // In a calm round the line must also last long enough for dead waiters to block it.
+            let gap =
+                if faults.iter().all(|fault| fault.kind == Kind::LineLoss) { 10 * MAX_GAP } else { MAX_GAP };
+            next = Moment::now() + Duration::from_millis(rng.number(0..gap));
         }
         let due = nodes.iter().filter_map(|node| node.outage).map(|outage| outage.until);
         thread::sleep(due.fold(next.min(end), Moment::min).left());
@@ -92,7 +100,11 @@ pub(crate) fn inject_until(nodes: &mut [Node], faults: &[Fault], end: Moment, rn
 
 /// Picks a healthy node, unless too many nodes have a fault already.
 fn victim<'a>(nodes: &'a mut [Node], fault: Fault, rng: &mut Rng) -> Option<&'a mut Node> {
-    let max = if rng.chance(BREAK_QUORUM_PERCENT) { nodes.len() } else { (nodes.len() - 1) / 2 };
+    let max = if fault.kind == Kind::LineLoss || rng.chance(BREAK_QUORUM_PERCENT) {
+        nodes.len()
+    } else {
+        (nodes.len() - 1) / 2
+    };
     let active: Vec<Kind> =
         nodes.iter().filter_map(|node| node.outage).map(|outage| outage.fault.kind).collect();
     // While one node loses its data, all others must stay healthy to preserve the fencing tokens.

@@ -1,14 +1,19 @@
 //! Chaos test: ten clients compete for one lock while its Redis servers crash, hang, lose data and become unreachable.
 //!
 //! A round has 1, 3 or 5 private servers behind proxies. Each client starts one `redlock-run` after another
-//! on the same key, with and without waiting, over TCP and unix sockets, and kills some of them. Meanwhile
-//! random nodes fail, usually no more at once than the lock tolerates. A server that loses its data stays
-//! down for the longest TTL, as the documentation requires.
+//! on the same key, as a writer or a reader, with and without waiting, over TCP and unix sockets, and kills
+//! or stops some of them. Meanwhile random nodes fail, usually no more at once than the lock tolerates, or
+//! lose their line of waiters. A server that loses its data stays down for the longest TTL, as the
+//! documentation requires.
+//!
+//! Every fourth round is *calm*: the nodes only lose their lines, all runs wait long, and more of them are
+//! killed or stopped. So nothing but the line decides when a waiter gets the lock.
 //!
 //! The jobs log heartbeats. After each round, these rules are checked:
 //!
-//! - No two jobs overlap.
-//! - A job that begins later has a greater fencing token.
+//! - No two jobs overlap, unless both are readers.
+//! - A writer that begins later has a greater fencing token.
+//! - In a calm round, no living waiter stays behind a free lock for longer than docs/guarantees.md says.
 //! - No node holds the lock when all runs have ended. It may remain until it expires if its run was killed
 //!   or could not reach the node to release it. These cases are counted.
 //! - Every run ends.
@@ -24,7 +29,8 @@
 //! | `N` | one round each | repeat rounds until this many jobs have run |
 //! | `NODES` | 1, 3 and 5, in parallel | the number of nodes |
 //! | `SEED` | random | printed first; the same seed draws the same options and faults, but not the same timing |
-//! | `FAULT` | all | only this one (`faults.rs`) |
+//! | `FAULT` | all | only this one (`faults.rs`). With `lost-line` all rounds are calm, with another none |
+//! | `OLD` | | a released program (c2c459a or later), which makes a quarter of the writers in rounds that are not calm |
 //! | `STORY` | | if not empty, print the timeline of every round |
 //! | `PLANT` | | `forgetful`: servers restart immediately without their data. There must be overlaps |
 //! | `REDLOCK_RUN_BIN` | the one just built | the program under test |
@@ -43,12 +49,18 @@
 //! sed -i '/^if at.f and (last_fencing() or math.huge)/d' src/node/scripts/repair.lua
 //! # Or: one token for all attempts of a run. Overlaps, with FAULT=overtaking and N=2000.
 //! sed -i 's/Uuid::new_v4()/Uuid::from_u128(std::process::id().into())/' src/lease/token.rs
+//! # Or: a writer that takes a lock which readers hold. Overlaps, in any round.
+//! sed -i "s/kind == 'none' or reader and is_shared/kind == 'none' or is_shared/" src/node/scripts/acquire.lua
+//! sed -i "s/'NX', //" src/node/scripts/take.lua
+//! # Or: dead waiters that keep their place. Waiters left behind, with FAULT=lost-line and N=1000.
+//! sed -i 's/return (due <= now or due > now + LINE_LIFE)/return false/' src/node/scripts/line.lua
 //! CARGO_TARGET_DIR=/tmp/planted-target cargo build
 //! ```
 //! Then, in this checkout: `REDLOCK_RUN_BIN=/tmp/planted-target/debug/redlock-run cargo test --test chaos`.
 
 mod client;
 mod faults;
+mod idle;
 mod job;
 mod node;
 mod report;

@@ -26,6 +26,8 @@ pub(crate) struct Node {
     pub(crate) outage: Option<Outage>,
     /// The faults that have ended.
     pub(crate) past_outages: Vec<Outage>,
+    /// When its line was deleted.
+    pub(crate) lost_lines: Vec<Moment>,
 }
 
 impl Node {
@@ -34,7 +36,8 @@ impl Node {
         let server = Server::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
         let proxies = [Proxy::on_port(&server), Proxy::on_socket(&server)];
         let ahead = Duration::from_secs(600 * number);
-        let node = Self { server, proxies, ahead, outage: None, past_outages: Vec::new() };
+        let node =
+            Self { server, proxies, ahead, outage: None, past_outages: Vec::new(), lost_lines: Vec::new() };
         node.simulate_clock_skew();
         node
     }
@@ -59,6 +62,10 @@ impl Node {
             Kind::Crash | Kind::DataLoss => self.server.kill(),
             Kind::Freeze => self.server.pause(),
             Kind::Network(mode) => self.proxies.iter().for_each(|proxy| proxy.set(mode)),
+            Kind::LineLoss => {
+                self.server.redis.send(&["DEL", &format!("{KEY}:intent")]);
+                return self.lost_lines.push(from);
+            }
         }
         self.outage = Some(Outage { fault, from, until: Moment::now() + length });
     }
@@ -77,6 +84,7 @@ impl Node {
             }
             Kind::Freeze => self.server.resume(),
             Kind::Network(_) => self.proxies.iter().for_each(|proxy| proxy.set(Mode::Pass)),
+            Kind::LineLoss => {}
         }
         self.past_outages.push(Outage { until: Moment::now(), ..outage });
     }

@@ -1,12 +1,13 @@
 //! One round: fresh nodes, ten clients that compete for one lock, and faults.
 
 use std::fs::{self, File};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use crate::client::{self, Context, Run, stderr_path};
-use crate::faults;
+use crate::faults::{self, LOST_LINE};
+use crate::idle;
 use crate::job::{self, Job};
 use crate::moment::Moment;
 use crate::node::Node;
@@ -26,6 +27,8 @@ pub(crate) struct Round {
     pub(crate) runs: Vec<Run>,
     /// In the order in which they began.
     pub(crate) jobs: Vec<Job>,
+    /// In a calm round: the spans in which the lock was free.
+    pub(crate) free: Vec<(Moment, Moment)>,
     pub(crate) began: Moment,
 }
 
@@ -37,6 +40,8 @@ impl Round {
         let began = Moment::now();
         let context = Context {
             program: settings.program.clone(),
+            old: settings.old.clone(),
+            is_calm: settings.is_calm(number),
             nodes: nodes.iter().map(Node::urls).collect(),
             log: File::options().create(true).append(true).open(dir.join("jobs")).expect("a file"),
             dir,
@@ -44,17 +49,24 @@ impl Round {
             end: began + LENGTH,
         };
         let rng = |stream| Rng::new(settings.seed, stream | size << 8 | number << 16);
-        let mut runs: Vec<Run> = thread::scope(|scope| {
+        let redises: Vec<_> = nodes.iter().map(|node| node.server.redis.clone()).collect();
+        let (faults, done) =
+            (if context.is_calm { &[LOST_LINE] } else { &settings.faults[..] }, AtomicBool::new(false));
+        let (mut runs, free): (Vec<Run>, _) = thread::scope(|scope| {
             let context = &context;
+            let watcher = context.is_calm.then(|| scope.spawn(|| idle::watch(&redises, &done)));
             let clients: Vec<_> = (0..CLIENTS)
                 .map(|client| scope.spawn(move || client::run_until_end(context, rng(client))))
                 .collect();
-            faults::inject_until(&mut nodes, &settings.faults, context.end, &mut rng(CLIENTS));
-            clients.into_iter().flat_map(|client| client.join().expect("a client")).collect()
+            faults::inject_until(&mut nodes, faults, context.end, &mut rng(CLIENTS));
+            let runs: Vec<_> = clients.into_iter().map(thread::ScopedJoinHandle::join).collect();
+            done.store(true, Ordering::Relaxed);
+            let free = watcher.map(|watcher| watcher.join().expect("the watcher")).unwrap_or_default();
+            (runs.into_iter().flat_map(|runs| runs.expect("a client")).collect(), free)
         });
         runs.sort_by_key(|run| run.number);
         let jobs = job::read(&fs::read_to_string(context.dir.join("jobs")).expect("the log"));
-        Self { nodes, runs, jobs, began }
+        Self { nodes, runs, jobs, free, began }
     }
 
     /// The events between `from` and `until`, one per line.
@@ -66,7 +78,7 @@ impl Round {
             let stderr = stderr.trim_end().replace('\n', "\n               ");
             let signal = run.signal.map(|signal| format!("{signal}, ")).unwrap_or_default();
             let status = run.status.map_or_else(|| "timed out".into(), |status| status.to_string());
-            events.push((run.from, format!("run {} starts: {}", run.number, run.options)));
+            events.push((run.from, format!("run {} starts: {:?} {}", run.number, run.role, run.options)));
             events.push((run.until, format!("run {} ends: {signal}{status}; {stderr}", run.number)));
         }
         for Job { run, fencing, first, last } in &self.jobs {
@@ -74,6 +86,7 @@ impl Round {
             events.push((*last, format!("JOB {run} writes its last heartbeat")));
         }
         for (number, node) in self.nodes.iter().enumerate() {
+            events.extend(node.lost_lines.iter().map(|at| (*at, format!("node {number} loses its line"))));
             for outage in &node.past_outages {
                 events.push((outage.from, format!("node {number}: {}", outage.fault.name)));
                 events.push((outage.until, format!("node {number} has recovered")));

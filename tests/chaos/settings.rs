@@ -1,6 +1,6 @@
 //! Settings from environment variables.
 
-use crate::faults::{FAULTS, FORGETFUL, Fault};
+use crate::faults::{FAULTS, FORGETFUL, Fault, Kind};
 use crate::support::program::{number, random_seed, text, under_test};
 
 /// The numbers of nodes. Their rounds run in parallel.
@@ -16,6 +16,8 @@ pub(crate) struct Settings {
     /// Print the timeline of every round.
     pub(crate) verbose: bool,
     pub(crate) program: String,
+    /// A released program that takes part.
+    pub(crate) old: Option<String>,
 }
 
 impl Settings {
@@ -33,6 +35,10 @@ impl Settings {
         if faults.is_empty() {
             return Err(format!("FAULT must be one of {}", FAULTS.map(|fault| fault.name).join(", ")));
         }
+        let old = text("OLD");
+        if old.as_ref().is_some_and(|old| !std::path::Path::new(old).is_file()) {
+            return Err("OLD must be the path of a program".into());
+        }
         Ok(Self {
             jobs: number("N")?.unwrap_or(0),
             sizes: number("NODES")?.map_or(SIZES.into(), |size| vec![size.max(1)]),
@@ -40,6 +46,13 @@ impl Settings {
             faults,
             verbose: text("STORY").is_some(),
             program: under_test()?,
+            old,
         })
+    }
+
+    /// Whether no node fails in round `number`.
+    pub(crate) fn is_calm(&self, number: u64) -> bool {
+        self.faults.iter().all(|fault| fault.kind == Kind::LineLoss)
+            || self.faults.len() == FAULTS.len() && number % 4 == 1
     }
 }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
+use redlock_run::lease::Reader;
 use serde::Deserialize;
 
-use crate::client::{LONGEST_TTL, Run};
+use crate::client::{LONGEST_TTL, Role, Run};
+use crate::idle;
 use crate::job::Job;
 use crate::moment::{Moment, WallClock};
 use crate::node::Node;
@@ -39,10 +41,12 @@ pub(crate) struct Violation {
 /// The fields of a lock's value that the verdict needs.
 #[derive(Deserialize)]
 struct LockValue {
-    /// The number of its run.
-    note: String,
-    /// When the lock was requested. A run may make several attempts.
-    since: String,
+    /// If readers hold the lock, their shares are among these.
+    token: String,
+    /// For a writer: the number of its run.
+    note: Option<String>,
+    /// For a writer: when the lock was requested. A run may make several attempts.
+    since: Option<String>,
 }
 
 impl Verdict {
@@ -51,8 +55,14 @@ impl Verdict {
         let mut verdict = Self::default();
         verdict.count("jobs", round.jobs.len());
         verdict.count("faults", round.nodes.iter().map(|node| node.past_outages.len()).sum());
-        verdict.one_job_at_a_time(&round.jobs);
-        verdict.fencing_tokens_grow(&round.jobs);
+        verdict.count("lines deleted", round.nodes.iter().map(|node| node.lost_lines.len()).sum());
+        let jobs_of = |role| round.jobs.iter().filter(move |job| round.runs[job.run].role == role);
+        verdict.count("jobs of readers", jobs_of(Role::Reader).count());
+        verdict.count("jobs of the old program", jobs_of(Role::OldWriter).count());
+        verdict.writers_run_alone(round);
+        let writers = round.jobs.iter().filter(|job| round.runs[job.run].role != Role::Reader);
+        verdict.fencing_tokens_grow(&writers.copied().collect::<Vec<_>>());
+        verdict.no_waiter_is_left_behind(round);
         verdict.runs_end(&round.runs);
         for (number, node) in round.nodes.iter().enumerate() {
             verdict.no_lock_is_left(round, number, node);
@@ -68,10 +78,15 @@ impl Verdict {
         self.violations.push(Violation { what, from, until });
     }
 
-    fn one_job_at_a_time(&mut self, jobs: &[Job]) {
-        let Some(mut before) = jobs.first() else { return };
-        for job in &jobs[1..] {
-            if before.last > job.first {
+    fn writers_run_alone(&mut self, round: &Round) {
+        let is_reader = |job: &Job| round.runs[job.run].role == Role::Reader;
+        for (at, job) in round.jobs.iter().enumerate() {
+            let running = || round.jobs[..at].iter().filter(|before| before.last > job.first);
+            self.count(
+                "readers that began beside another",
+                usize::from(is_reader(job) && running().any(is_reader)),
+            );
+            for before in running().filter(|before| !is_reader(before) || !is_reader(job)) {
                 let overlap = before.last.since(job.first);
                 let from = (job.first - KILL_MARGIN).to_system_time();
                 let stalled = stalls::between(from, before.last.to_system_time());
@@ -84,7 +99,22 @@ impl Verdict {
                     self.add_violation(before.first, before.last, what);
                 }
             }
-            before = if before.last > job.last { before } else { job };
+        }
+    }
+
+    fn no_waiter_is_left_behind(&mut self, round: &Round) {
+        for idle in idle::find(round) {
+            let length = idle.until.since(idle.from);
+            let stalled = stalls::between(idle.from.to_system_time(), idle.until.to_system_time());
+            self.count("times that the lock was free with a waiter", 1);
+            self.count(
+                "  of these, for over half a second",
+                usize::from(length.as_duration().as_millis() > 500),
+            );
+            if length.as_duration() > idle.allowed + stalled {
+                let what = format!("run {} waited for {length} behind a free lock", idle.run);
+                self.add_violation(idle.from, idle.until, what);
+            }
         }
     }
 
@@ -117,9 +147,28 @@ impl Verdict {
         }
         let Some(value) = node.server.redis.get(KEY) else { return };
         let lock: LockValue = serde_json::from_str(&value).expect("a lock written by redlock-run");
-        let run = &round.runs[lock.note.parse::<usize>().expect("the number of a run")];
-        let requested_at = lock.since.parse::<Timestamp>().expect("a time").as_millisecond();
-        let requested_at = WallClock::read().moment(requested_at);
+        let moment = |millis| WallClock::read().moment(millis);
+        if let Some((note, since)) = lock.note.zip(lock.since) {
+            let run = &round.runs[note.parse::<usize>().expect("the number of a run")];
+            let requested_at = moment(since.parse::<Timestamp>().expect("a time").as_millisecond());
+            self.judge_left_lock(run, requested_at, (number, node), &value);
+        }
+        for reader in lock.token.split(' ').filter_map(Reader::parse) {
+            let run =
+                round.runs.iter().rfind(|run| run.pid == reader.holder.pid).expect("the run of a reader");
+            if !moment(reader.due.cast_signed()).left().is_zero() {
+                self.judge_left_lock(run, run.from, (number, node), &value);
+            }
+        }
+    }
+
+    fn judge_left_lock(
+        &mut self,
+        run: &Run,
+        requested_at: Moment,
+        (number, node): (usize, &Node),
+        value: &str,
+    ) {
         if run.signal == Some(Signal::SIGKILL) {
             self.count("locks left by runs that were killed", 1);
         } else if node
