@@ -103,7 +103,7 @@ pub(super) fn since(tick: u64, requested_at: u64, period: u64) -> u64 {
 pub struct Tick {
     #[serde(rename = "tick")]
     pub requested_at: u64,
-    /// When the next tick begins. Early versions neither write nor read this field.
+    /// When the next tick begins. 4edfb1e neither writes nor reads this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<u64>,
     /// Confidence in the schedule, from 0 (no two runs have been whole periods apart yet) to 4.

@@ -21,7 +21,7 @@ const SECTIONS: &[(&str, &str)] = &[
 ];
 
 /// When the manual page was last changed in substance.
-const DATE: &str = "2026-12-17";
+const DATE: &str = "2026-12-25";
 
 pub(super) fn man() -> Result<Vec<u8>> {
     let mut page = Vec::new();
@@ -77,7 +77,10 @@ fn synopsis() -> Roff {
         "acquire --ttl TIME [OPTIONS] KEY...",
         "release --token TOKEN [OPTIONS] KEY...",
         "release --force [OPTIONS] KEY",
-        "stop [--wait TIME] [OPTIONS] KEY",
+        "stop [--force] [--all-slots] [--wait TIME] [OPTIONS] KEY",
+        "pause [--for TIME] [--wait TIME] [OPTIONS] KEY...",
+        "resume [OPTIONS] KEY...",
+        "forget [OPTIONS] KEY...",
         "completions SHELL",
         "man",
     ] {
