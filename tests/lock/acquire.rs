@@ -143,7 +143,7 @@ fn a_lock_of_another_tool_is_busy_and_is_left_alone() {
     busy().stderr_contains("job").expect_status(75);
     assert_eq!(server.redis.get(KEY).as_deref(), Some("foreign"));
     server.redis.send(&["PERSIST", KEY]);
-    busy().stderr_contains("has no expiry; if its owner is gone").expect_status(75);
+    busy().stderr_contains("has no expiry; if it is another application's data").expect_status(75);
     assert_eq!(server.redis.get(KEY).as_deref(), Some("foreign"));
     assert_eq!(server.redis.pttl(KEY), -1);
 }

@@ -4,7 +4,7 @@
 //! writes our entry anew. The nodes share no order, but the smallest living ticket is first on all of them.
 
 use crate::clock::BootTime;
-use crate::lease::{InLine, Key, SideKey, Ticket, Votes};
+use crate::lease::{InLine, Key, Occupant, SideKey, Ticket, Votes};
 use crate::lock::bell::ring_next;
 use crate::lock::options::LockOptions;
 use crate::node::{Answer, Answers, Busy, Grant, Leave, Never, Nodes, Place, Rank, Turn, Watcher, ring};
@@ -111,8 +111,16 @@ impl Line {
     }
 }
 
+/// If it is another's turn, what one node has answered, and its index. The nodes need not agree on a holder then.
+pub(super) fn behind(answers: &Answers<Grant>, turn: &Turn) -> Option<(Busy, usize)> {
+    let is_held = |busy: &Busy| busy.occupant != Occupant::Nobody;
+    // The last attempt ends the wait, so it names a holder only if the nodes agree on one.
+    refusals(answers).find(|(busy, _)| busy.place.is_behind() && (*turn != Turn::Last || !is_held(busy)))?;
+    refusals(answers).max_by_key(|(busy, _)| is_held(busy)).map(|(busy, index)| (busy.clone(), index))
+}
+
 /// The nodes that have refused the attempt, each with its index.
-pub(super) fn refusals(answers: &Answers<Grant>) -> impl Iterator<Item = (&Busy, usize)> {
+fn refusals(answers: &Answers<Grant>) -> impl Iterator<Item = (&Busy, usize)> {
     answers.iter().enumerate().filter_map(|(index, answer)| match answer {
         Some(Ok(Answer { reply: Grant::Busy(busy), .. })) => Some((busy, index)),
         _ => None,

@@ -10,12 +10,12 @@ use super::options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 use super::retry::SHORTEST_TRY;
 use super::round::{is_decided, votes};
 use crate::clock::{BootTime, since_start};
-use crate::lease::{Backoff, Key, LockValue, Newest, Occupant, SideKey, Token, up_to};
+use crate::lease::{Backoff, Key, LockValue, Newest, SideKey, Token, up_to};
 use crate::node::{
     Acquire, Busy, Denied, Fault, FaultKind, Interrupt, Interrupted, Never, Nodes, Rank, Release, Repair,
     Round, Turn, pause, side_key_in_cluster,
 };
-use line::{Line, refusals};
+use line::Line;
 use repair::repair;
 use slots::SlotSearch;
 use std::time::{Duration, SystemTime};
@@ -147,12 +147,7 @@ impl<'a> Acquisition<'a> {
         if self.search.slot() == 0 {
             self.line.hear(self.nodes, self.options.key(), &self.turn, &answers);
         }
-        // If it is another's turn, the nodes need not agree on a holder. One that has the lock tells more than one without.
-        let is_behind = refusals(&answers).any(|(busy, _)| busy.place.is_behind());
-        let behind = refusals(&answers)
-            .filter(|_| is_behind)
-            .max_by_key(|(busy, _)| busy.occupant != Occupant::Nobody)
-            .map(|(busy, index)| (busy.clone(), index));
+        let behind = line::behind(&answers, &self.turn);
         let attempt = Attempt {
             value: &self.value,
             unconfirmed: &self.unconfirmed,

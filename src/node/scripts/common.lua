@@ -49,10 +49,10 @@ end
 
 -- Tries a no-op write and returns its error, if any. This keeps a demoted master from replying "busy" or "not yours"
 -- from stale data. It also protects later writes from OOM errors: ZREM needs no memory, and Redis lets a script finish
--- once it has written. Prefers K:wake, which is nearly always absent, because ZREM on a held lock would add to Redis's
--- error count.
+-- once it has written. Prefers the line, then K:wake, which is nearly always absent: ZREM on a key of another type
+-- would add to Redis's error count.
 local function write_error()
-  local proof = redis.pcall('ZREM', at.w or K, token)
+  local proof = redis.pcall('ZREM', at.i or at.w or K, token)
   return type(proof) == 'table' and proof.err and not proof.err:find('WRONGTYPE', 1, true) and proof
 end
 
