@@ -3,6 +3,7 @@
 use std::{ffi::OsStr, path::Path, process::Command, time::Duration};
 
 use crate::cost::{self, Cost, system_calls};
+use crate::etcd::Etcd;
 use crate::light;
 use crate::server::Server;
 use crate::table::{median, p10, p90, quantile};
@@ -14,6 +15,7 @@ const GUARDED: &str = "redlock-run, unix socket";
 const UNGUARDED: &str = "redlock-run --no-guard, unix socket";
 
 const FLOCK: &str = "flock FILE";
+const OLD: &str = "OLD, unix socket";
 
 /// What TLS costs.
 const TCP: &str = "redlock-run, TCP";
@@ -59,7 +61,7 @@ impl Contender {
 
 /// Prints the table. The commands take turns, in a new order each round: a machine that drifts then
 /// does so for all of them alike.
-pub(crate) fn compare(server: &Server, rounds: usize) {
+pub(crate) fn compare(server: &Server, etcd: Option<&Etcd>, rounds: usize) {
     let floor = compile_floor();
     let tcp = format!("redis://127.0.0.1:{}", server.port);
     let tls = format!("rediss://127.0.0.1:{}", server.tls_port);
@@ -95,9 +97,11 @@ pub(crate) fn compare(server: &Server, rounds: usize) {
         Contender::new(TCP, [program, "--url", &tcp, "--key", "tcp", "--"]),
         Contender::new(TLS, [program, "--url", &tls, "--cacert", Server::CERTIFICATE, "--key", "tls", "--"]),
         Contender::new(UNGUARDED, [program, "--no-guard", "--url", unix, "--key", "bare", "--"]),
-        Contender::new("OLD, unix socket", [old.as_str(), "--url", unix, "--key", "old", "--"]),
+        Contender::new(OLD, [old.as_str(), "--url", unix, "--key", "old", "--"]),
         Contender::new("redis-cli idiom in sh, unix socket", [idiom, Server::SOCKET, "idiom"]),
     ];
+    contenders
+        .extend(etcd.map(|etcd| Contender::new("etcdctl lock, TCP", etcd.lock.iter().map(String::as_str))));
     contenders.retain(|contender| !contender.words[0].is_empty());
     take_turns(&mut contenders, rounds);
     let guard_adds = added(&contenders, GUARDED, UNGUARDED);
@@ -135,6 +139,9 @@ pub(crate) fn compare(server: &Server, rounds: usize) {
     }
     if let Some(tls) = tls_adds {
         println!("TLS adds {tls:.2}.");
+    }
+    if let Some(ratio) = ratio(&contenders, GUARDED, OLD) {
+        println!("A plain run takes {ratio:.3} times as long as with OLD.");
     }
 }
 

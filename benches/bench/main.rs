@@ -4,8 +4,10 @@
 //! No limits are enforced: the machine it runs on decides the absolute figures, so read the ratios,
 //! which come from one and the same run. `ROUNDS` (default 1000) sets the length of the first table.
 
+mod contention;
 mod cost;
 mod cycle;
+mod etcd;
 mod handoff;
 mod holders;
 mod light;
@@ -30,7 +32,13 @@ fn main() -> ExitCode {
         }
     };
     let server = Server::start();
-    cycle::compare(&server, rounds);
+    let etcd = etcd::Etcd::start();
+    if etcd.is_none() {
+        eprintln!("bench: etcdctl lock is left out: etcd and etcdctl are not on the PATH");
+    }
+    cycle::compare(&server, etcd.as_ref(), rounds);
+    contention::show(&server, etcd.as_ref());
+    drop(etcd);
     cycle::compare_nodes(rounds);
     handoff::show(&server);
     holders::show(&server);

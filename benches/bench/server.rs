@@ -96,7 +96,7 @@ impl Drop for Server {
 }
 
 /// Bound and let go again: free a moment ago is the best that can be had.
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
     listener.expect("a TCP port on 127.0.0.1 is free").port()
 }
