@@ -112,6 +112,17 @@ fn tab_completes_lock_names() {
     }
 }
 
+#[test]
+fn the_verbs_that_steer_a_fleet_complete_their_options_and_locks() {
+    let server = Server::start();
+    Run::on(&server, ["--key", "nightly", "true"]).finish().expect_status(0);
+    Run::on(&server, ["complete", "pause", "--f"]).finish().stdout_contains("--for\t").expect_status(0);
+    for verb in ["pause", "resume", "forget"] {
+        Run::on(&server, ["complete", ""]).finish().stdout_contains(&format!("\n{verb}\t")).expect_status(0);
+        Run::on(&server, ["complete", verb, "other", "ni"]).finish().stdout("nightly\n").expect_status(0);
+    }
+}
+
 /// Completion must give up quickly, because a user is waiting at the keyboard.
 #[test]
 fn completion_prints_nothing_when_redis_is_unreachable() {

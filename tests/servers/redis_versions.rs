@@ -2,7 +2,7 @@
 //! them.
 
 use crate::support::jobs::{assert_life_cycle, sh};
-use crate::support::{Server, downloads};
+use crate::support::{Proxy, Run, Server, downloads};
 
 #[test]
 fn locking_works_on_each_server() {
@@ -22,4 +22,14 @@ fn locking_works_on_redis_6_2_with_script_replication() {
     };
     let server = Server::start_program(&program, &["--lua-replicate-commands", "no"]);
     assert_life_cycle(&server, |options, script| sh(&server, options, script));
+}
+
+/// The proxy gives the reply of Redis 5.0.14 to `SET … KEEPTTL`.
+#[test]
+fn a_server_that_is_too_old_is_told_from_one_that_is_down() {
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    proxy.refuse("EVAL", "ERR Error running script (call to f_9d8e): @user_script:61: ERR syntax error ");
+    let outcome = Run::without_url(["--url", proxy.url(), "-w", "20s", "-k", "job", "true"]).finish();
+    outcome.stderr_contains("too old").stderr_contains("Redis 6.0 or later").expect_status(78);
 }
