@@ -16,6 +16,8 @@ mod fencing;
 mod fleet;
 /// Keys of other applications.
 mod foreign_keys;
+/// `forget`.
+mod forget;
 /// Other tools on the same key.
 mod interop;
 /// Losing the lock: it is deleted or overwritten, or Redis stops replying.
@@ -34,6 +36,10 @@ mod notifications;
 mod partial_answers;
 /// Pausing jobs by acquiring many locks at once.
 mod pause;
+/// `pause` and `resume`.
+mod pausing;
+/// `pause` beside busy workers, and cut short.
+mod pausing_trials;
 /// A lock lost at a random moment gives exit status 79, even if the job succeeds.
 mod random_loss;
 /// The records of recent runs.

@@ -1,0 +1,221 @@
+//! `pause` and `resume`.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal::SIGTERM;
+
+use super::bulk::{at, fleet};
+use crate::support::far::Far;
+use crate::support::flavour::Flavour;
+use crate::support::jobs::{Gate, KEY, holding, sh};
+use crate::support::wait::SOON;
+use crate::support::{Outcome, Run, Server, wait_until};
+
+const HOUR: i64 = 3_600_000;
+
+fn run(server: &Server, line: &str) -> Outcome {
+    Run::on(server, line.split(' ')).finish()
+}
+
+#[track_caller]
+fn succeed(server: &Server, line: &str) {
+    run(server, line).any_output().expect_status(0);
+}
+
+#[track_caller]
+fn assert_lasts(server: &Server, key: &str, millis: i64) {
+    let left = server.redis.pttl(key);
+    assert!((millis - 20_000..=millis).contains(&left), "{key}: {left}");
+}
+
+#[test]
+fn a_pause_keeps_jobs_from_starting_until_anybody_resumes_them() {
+    let server = Server::start();
+    for key in ["prod-a", "prod-b", "test-a"] {
+        succeed(&server, &format!("-k {key} true"));
+    }
+    let paused = run(&server, "pause --note migration prod-* report");
+    paused.stderr_contains("3 jobs are paused until ").stderr_contains("no job runs").expect_status(0);
+    assert_lasts(&server, "report", HOUR);
+    run(&server, "-n -k prod-a true")
+        .stderr_contains("is paused by ")
+        .stderr_contains("(migration)")
+        .expect_status(75);
+    succeed(&server, "-n -k test-a true");
+    run(&server, "status --json rep*").stdout_contains(r#""paused":true"#).expect_status(0);
+    run(&server, "stop report")
+        .stderr_contains("hint: to lift the pause: redlock-run resume report")
+        .expect_status(1);
+    let mut waiter = Run::on(&server, ["-q", "-k", "prod-b", "echo", "ran"]).spawn();
+    wait_until("it waits", SOON, || server.waiters() > 0);
+    let resumed = run(&server, "resume prod-* report");
+    resumed.stderr_contains("resumed 3 jobs, paused by ").stderr_contains("(migration)").expect_status(0);
+    waiter.finish().stdout("ran\n").expect_status(0);
+    run(&server, "resume prod-* report").stderr("redlock-run: nothing was paused\n").expect_status(0);
+    run(&server, "resume typo*").stderr("redlock-run: no lock matches 'typo*'\n").expect_status(0);
+    run(&server, "pause typo* report").stderr_contains("no lock matches 'typo*'").expect_status(64);
+    assert!(!server.redis.exists("report"));
+}
+
+#[test]
+fn it_waits_for_a_running_job_and_its_length_counts_from_the_end_of_that() {
+    let server = Server::start();
+    let gate = Gate::new(&server);
+    let mut job = sh(&server, &[], &format!("echo $$; {}", gate.wait())).spawn();
+    job.job();
+    let mut earlier = sh(&server, &["-q"], "echo ran").spawn();
+    wait_until("a run waits", SOON, || server.waiters() > 0);
+    let mut pause = Run::on(&server, ["pause", "--for", "2s", KEY, "idle"]).spawn();
+    pause.wait_for_stderr("2 jobs are paused until ");
+    pause.wait_for_stderr("; waiting for job (running ");
+    // Longer than the pause, and than what is granted at a time while it waits.
+    pause.keeps_running(Duration::from_millis(3500));
+    run(&server, "-nq -k idle true").expect_status(75);
+    gate.open();
+    pause.finish().stderr_contains("no job runs any more").expect_status(0);
+    assert!((1..=2000).contains(&server.redis.pttl("idle")) && earlier.stdout_so_far().is_empty());
+    earlier.finish().stdout("ran\n").expect_status(0);
+}
+
+#[test]
+fn pausing_again_lengthens_and_never_shortens() {
+    let server = Server::start();
+    succeed(&server, "pause --for 2h --note weekend job");
+    succeed(&server, "pause --for 1m job");
+    assert_lasts(&server, KEY, 2 * HOUR);
+    succeed(&server, "pause --for 30d job");
+    assert_lasts(&server, KEY, 720 * HOUR);
+    // Listings find it by this key.
+    assert_lasts(&server, "job:fence", 720 * HOUR);
+    run(&server, "resume job").stderr_contains("(weekend)").expect_status(0);
+    assert!(!server.redis.exists(KEY));
+    for length in ["31d", "0"] {
+        run(&server, &format!("pause --for {length} job"))
+            .stderr_contains("a pause is 1s to 30d")
+            .expect_status(64);
+    }
+}
+
+#[test]
+fn giving_up_leaves_other_pauses_in_place() {
+    let server = Server::start();
+    let _job = holding(&server, &[]);
+    succeed(&server, "pause --for 1h earlier");
+    run(&server, "pause --for 9h --wait 300ms earlier idle job")
+        .stderr_contains("this pause was given up: still waiting for job (running")
+        .stderr_contains("redlock-run stop job")
+        .expect_status(75);
+    let mut pause = Run::on(&server, ["pause", "earlier", "idle", "job", "later"]).spawn();
+    pause.wait_for_stderr("waiting for");
+    succeed(&server, "pause later");
+    pause.signal(SIGTERM);
+    pause.finish().stderr_contains("interrupted").expect_status(75);
+    assert_lasts(&server, "earlier", HOUR);
+    assert_lasts(&server, "later", HOUR);
+    assert!(!server.redis.exists("idle") && !server.redis.exists("job:intent"));
+}
+
+#[test]
+fn resume_frees_neither_a_run_nor_what_acquire_has_taken() {
+    let server = Server::start();
+    let _job = holding(&server, &["--note", r#"","pause":true"#]);
+    succeed(&server, "acquire --ttl 1m taken");
+    server.redis.send(&["SET", "other", "another tool's", "EX", "60"]);
+    run(&server, "resume job taken other").stderr_contains("that is no pause").expect_status(0);
+    assert!([KEY, "taken", "other"].iter().all(|key| server.redis.exists(key)));
+}
+
+#[test]
+fn other_data_is_neither_paused_nor_touched() {
+    let server = Server::start();
+    server.redis.send(&["RPUSH", "tasks", "1"]);
+    run(&server, "pause idle tasks").stderr_contains("holds a list, not a lock").expect_status(76);
+    assert!(!server.redis.exists("idle"));
+    let _job = holding(&server, &[]);
+    server.redis.send(&["ZADD", "job:intent", "1", "theirs"]);
+    server.redis.send(&["SET", "idle:fence", "7"]);
+    run(&server, "pause -w 300ms idle job").stderr_contains("may start again meanwhile").expect_status(75);
+    assert_eq!(server.redis.query::<Vec<String>>(&["ZRANGE", "job:intent", "0", "-1"]), ["theirs"]);
+    assert_eq!((server.redis.pttl("job:intent"), server.redis.pttl("idle:fence")), (-1, -1));
+}
+
+#[test]
+fn all_recorded_or_given_slots_are_paused() {
+    let server = Server::start();
+    succeed(&server, "--slots 3 -k job true");
+    run(&server, "pause job").stderr_contains("1 job is paused").expect_status(0);
+    run(&server, "-nq --slots 3 -k job true").expect_status(75);
+    succeed(&server, "pause --slots 20 new");
+    run(&server, "-nq --slots 20 -k new true").expect_status(75);
+    run(&server, "resume job new").stderr_contains("resumed 2 jobs").expect_status(0);
+    assert!(!server.redis.exists("job:slot:3") && !server.redis.exists("new:slot:20"));
+}
+
+#[test]
+fn a_lock_of_a_run_around_it_is_left_out_and_readers_are_waited_for() {
+    let server = Server::start();
+    for mode in ["-x", "-s"] {
+        let outcome = run(&server, &format!("{mode} -k migrate redlock-run pause -w 5s migrate idle"));
+        outcome
+            .stderr_contains("lock 'migrate' is not paused")
+            .stderr_contains("1 job is paused")
+            .expect_status(0);
+    }
+    let reader = holding(&server, &["-s"]);
+    let mut pause = Run::on(&server, ["pause", KEY]).spawn();
+    pause.wait_for_stderr("waiting for job");
+    run(&server, "-nq -s -k job true").expect_status(75);
+    reader.signal(SIGTERM);
+    pause.finish().any_output().expect_status(0);
+}
+
+#[test]
+fn the_rights_of_earlier_releases_are_enough() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
+    let server = Server::start();
+    let commands = "+eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush";
+    for keys in ["~job ~job:*", "~job ~job:wake ~job:fence ~job:last"] {
+        let line = format!("ACL SETUSER jobs reset on >pw {keys} {commands}");
+        server.redis.send(&line.split(' ').collect::<Vec<_>>());
+        let as_user =
+            |verb| Run::on(&server, [verb, "--user", "jobs", KEY]).env("REDLOCK_RUN_PASSWORD", "pw");
+        let job = holding(&server, &[]);
+        let mut pause = as_user("pause").spawn();
+        pause.wait_for_stderr("may start again meanwhile");
+        job.signal(SIGTERM);
+        pause.finish().any_output().expect_status(0);
+        as_user("resume").finish().stderr_contains("resumed 1 job").expect_status(0);
+    }
+}
+
+#[test]
+fn a_node_that_misses_resume_is_named_and_its_pause_is_shown() {
+    let servers: Vec<_> = (0..3).map(|_| Server::start()).collect();
+    let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+    at(&urls, &["pause", KEY]).any_output().expect_status(0);
+    let (socket, hidden) = (servers[2].socket(), servers[2].dir().join("hidden"));
+    std::fs::rename(&socket, &hidden).expect("a socket");
+    at(&urls, &["resume", KEY]).stderr_contains(&socket.display().to_string()).expect_status(69);
+    at(&urls, &["pause", "other"]).any_output().expect_status(0);
+    std::fs::rename(&hidden, &socket).expect("a socket");
+    at(&urls, &["status", "--json", "jo*"]).stdout_contains(r#""paused":true"#).expect_status(0);
+    at(&urls, &["-n", "-k", KEY, "true"]).expect_status(0);
+    at(&urls, &["resume", KEY]).stderr_contains("resumed 1 job").expect_status(0);
+    assert!(!servers[2].redis.exists(KEY));
+}
+
+#[test]
+fn pausing_a_thousand_idle_locks_takes_under_forty_round_trips() {
+    let server = Server::start();
+    fleet(&server, 1000);
+    let far = Far::from(&server.socket());
+    for (verb, told) in
+        [("pause", "1000 jobs are paused"), ("resume", "resumed 1000 jobs"), ("forget", "forgot 1000 jobs")]
+    {
+        at(&far.url(), &[verb, "job-*"]).stderr_contains(told).expect_status(0);
+        let trips = far.round_trips();
+        assert!(trips < 40, "{verb}: {trips}");
+    }
+}
