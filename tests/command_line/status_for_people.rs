@@ -41,8 +41,7 @@ impl Fleet {
         fleet.held("deploy", "ci-7", 5 * MINUTE, &format!(r#"{job},"note":"https://ci.example.com/7""#), 30);
         for place in 1..=2 {
             let (ticket, due) = ((now - 200 + place) * 1_000_000, (now + 9) * 1000);
-            let entry =
-                format!(r#"{ticket}0000 {due} - {{{},{job}}}"#, fleet.holder(&format!("ci-{place}"), 0));
+            let entry = format!("{ticket}0000 {due} - {{{},{job}}}", fleet.holder(&format!("ci-{place}"), 0));
             fleet.server.redis.send(&["ZADD", "deploy:intent", "0", &entry]);
         }
         fleet.ended("export", "web2", HOUR, 12, r#""signal":"SIGTERM","cause":"stop""#);
@@ -183,6 +182,7 @@ exit 3  today 03:00  41s   root@web2
         ("deploy", &["Waiting: root@ci-1 (pid 4211, job), for 3m\n   Waiting: root@ci-2 "]),
         ("import", &["import: stopping on web3\n", "the job was asked to end"]),
         ("report", &["report: overdue\n", "Next: was due today 09:00\n", "no end  began today 09:00"]),
+        ("sync", &["sync: paused until 14:00\n", "Holder: root@ops, today 11:59\n"]),
         ("export", &["stopped (died of SIGTERM)"]),
     ] {
         let shown = Fleet::new().shown(80, &format!("redlock-run status {key}"));

@@ -10,11 +10,19 @@ use crate::support::{Proxy, Run, Server, wait_until};
 /// Runs `true` through the proxy and asserts one connection with this many round trips.
 #[track_caller]
 fn assert_round_trips(proxy: &Proxy, run: Run, round_trips: usize) {
-    run.finish().expect_status(0);
+    let outcome = run.finish();
+    let has_lasted = outcome.took >= std::time::Duration::from_millis(100);
+    outcome.expect_status(0);
     let seen = proxy.seen();
     let sent = String::from_utf8_lossy(&seen.requests).into_owned();
     assert_eq!(seen.connections, 1, "{sent}");
-    assert_eq!(seen.round_trips, round_trips, "{sent}");
+    // On an overloaded machine even `true` lasts long enough to record its start.
+    let for_the_start = usize::from(has_lasted && sent.contains(r#""begun":true,"holder""#));
+    assert!(
+        (round_trips..=round_trips + for_the_start).contains(&seen.round_trips),
+        "{}: {sent}",
+        seen.round_trips
+    );
 }
 
 fn run_via_proxy(server: &Server, proxy: &Proxy, options: &[&str]) -> Run {

@@ -50,7 +50,9 @@ impl Running {
     /// Ends the run as a loss of power does: none of its processes can tell Redis, or sees another one die.
     pub(crate) fn lose_host(&self) {
         let processes: Vec<_> = [self.wrapper()].into_iter().chain(proc::descendants(self.pid())).collect();
-        processes.iter().for_each(|process| process.signal(Signal::SIGSTOP));
+        for process in &processes {
+            process.signal(Signal::SIGSTOP);
+        }
         // The guard is first: it is continued when the wrapper dies.
         processes[1..].iter().chain(&processes[..1]).for_each(|process| process.signal(Signal::SIGKILL));
         wait_until("the run is dead", SOON, || processes.iter().all(Process::is_dead));

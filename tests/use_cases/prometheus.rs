@@ -7,7 +7,7 @@ use super::examples::example;
 use crate::support::past::pass;
 use crate::support::{JobDir, Run, Server, tools};
 
-/// Runs the crontab's line, and returns the file for node_exporter.
+/// Runs the crontab's line, and returns the file for `node_exporter`.
 fn export(dir: &JobDir, url: &str) -> String {
     let crontab = fs::read_to_string(example("prometheus/crontab")).expect("the example");
     let line = crontab.lines().find_map(|line| line.strip_prefix("* * * * *")).expect("an entry");

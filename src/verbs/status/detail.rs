@@ -75,7 +75,7 @@ fn waiting(slot: &State) -> Vec<String> {
                 roughly(slot.now.duration_since(since).unwrap_or_default())
             )
         }
-        None => format!("{}, to pause it", waiter.holder.describe()),
+        None => format!("{}, to pause it", escape(waiter.holder.user_at_host.as_bytes())),
     };
     line.iter().map(waiter).collect()
 }
@@ -99,7 +99,9 @@ fn facts(slot: &State) -> Vec<(&'static str, Cell)> {
 
 /// `ci@runner-7 (pid 4211, deploy.sh), today 17:02`
 fn with_time(holder: &Holder) -> String {
-    holder.describe() + &holder.since().map(|since| format!(", {}", when(since))).unwrap_or_default()
+    // The program of a pause is named for older releases, and would mislead.
+    let who = if holder.pause { escape(holder.user_at_host.as_bytes()) } else { holder.describe() };
+    who + &holder.since().map(|since| format!(", {}", when(since))).unwrap_or_default()
 }
 
 fn expiry(slot: &State) -> Option<Cell> {

@@ -41,7 +41,8 @@ fn monitoring_agrees_with_the_jobs_own_log() {
 /// Each step is an hour of a job that runs hourly. The histories take turns: one node or three, with ticks or without.
 fn history(seed: u32, number: u32) -> Vec<Fate> {
     let mut random = Rng::new(seed.into(), number.into());
-    let (nodes, has_ticks) = (if number % 2 == 0 { 1 } else { 3 }, number % 4 < 2 || random.chance(25));
+    let (nodes, has_ticks) =
+        (if number.is_multiple_of(2) { 1 } else { 3 }, number % 4 < 2 || random.chance(25));
     let fleet = Fleet::new(nodes);
     let mut truth = Truth::new(format!("SEED={seed} REDLOCK_HISTORY={number}"), has_ticks);
     let steps = (0..10).map(|hour| {
