@@ -1,5 +1,6 @@
 //! `make bench`: what a run costs beside flock(1), a C program and the redis-cli idiom; how fast a
 //! lock passes from one waiter to the next; what idle holders cost.
+//! Last comes what the verbs cost in a large fleet: `ONLY=fleet` leaves out the rest, and fewer `ROUNDS` shrink it.
 //!
 //! No limits are enforced: the machine it runs on decides the absolute figures, so read the ratios,
 //! which come from one and the same run. `ROUNDS` (default 1000) sets the length of the first table.
@@ -8,6 +9,10 @@ mod contention;
 mod cost;
 mod cycle;
 mod etcd;
+#[allow(dead_code)] // Only the tests lose replies.
+#[path = "../../tests/support/far.rs"]
+mod far;
+mod fleet;
 mod handoff;
 mod holders;
 mod light;
@@ -36,11 +41,14 @@ fn main() -> ExitCode {
     if etcd.is_none() {
         eprintln!("bench: etcdctl lock is left out: etcd and etcdctl are not on the PATH");
     }
-    cycle::compare(&server, etcd.as_ref(), rounds);
-    contention::show(&server, etcd.as_ref());
-    drop(etcd);
-    cycle::compare_nodes(rounds);
-    handoff::show(&server);
-    holders::show(&server);
+    if env::var("ONLY").as_deref() != Ok("fleet") {
+        cycle::compare(&server, etcd.as_ref(), rounds);
+        contention::show(&server, etcd.as_ref());
+        drop(etcd);
+        cycle::compare_nodes(rounds);
+        handoff::show(&server);
+        holders::show(&server);
+    }
+    fleet::show(&server, rounds);
     ExitCode::SUCCESS
 }

@@ -149,3 +149,19 @@ fn a_cluster_is_listed_whole_or_not_at_all() {
         at(&url, args).stderr_contains("hint: ACL SETUSER viewer +cluster|nodes").expect_status(77);
     }
 }
+
+#[test]
+fn a_thousand_slots_are_searched_within_the_wait() {
+    let server = Server::start();
+    let hold = "redis.call('SET', 'few', 'x') for n = 2, 1000 do redis.call('SET', 'few:slot:' .. n, 'x', 'EX', 600) end";
+    server.redis.send(&["EVAL", hold, "0"]);
+    let far = Far::from(&server.socket());
+    let run = |wait| {
+        at(&far.url(), &["-q", "--slots", "1000", "-w", wait, "-k", "few", "-c", "echo $REDLOCK_RUN_SLOT"])
+    };
+    run("1s").within(Duration::from_secs(4)).expect_status(75);
+    server.redis.send(&["DEL", "few:slot:777"]);
+    far.round_trips();
+    run("0").stdout("777\n").expect_status(0);
+    assert!(far.round_trips() < 12);
+}

@@ -280,7 +280,9 @@ impl<'a> Acquisition<'a> {
         // A newcomer tries no other slot while anybody waits.
         let is_outside = self.line.place.rank == Rank::Outside && self.turn != Turn::Last;
         let reserved = if is_outside { usize::MAX } else { self.line.place.reserved };
-        let Some(busy) = self.search.was_busy(busy, reserved) else { return Ok(()) };
+        let Some(busy) = self.search.was_busy(busy, reserved) else {
+            return Ok(self.search.narrow(self.nodes, &self.options.slots, interrupt)?);
+        };
         let (busy, over) = (Busy { place: self.line.place.clone(), ..busy }, self.turn == Turn::Last);
         self.search = SlotSearch::new(self.options.slots.len(), 0, None);
         if !over && self.line.must_enter(self.nodes) {

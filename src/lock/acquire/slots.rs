@@ -3,9 +3,13 @@
 //! The slots have one line, at the first. So a pass asks there, and then tries those of the others that nobody ahead of us
 //! would take.
 
-use crate::lease::random_below;
-use crate::node::Busy;
+use crate::clock::BootTime;
+use crate::lease::{Key, Votes, random_below};
+use crate::node::{Answers, Busy, HeldFor, Interrupt, Interrupted, Nodes};
 use std::time::Duration;
+
+/// When this many slots were busy and more than as many are left, it is quicker to look at them all than to try each.
+const FEW: usize = 3;
 
 /// One pass over the slots. A lock without `--slots` has one.
 pub(super) struct SlotSearch {
@@ -17,12 +21,21 @@ pub(super) struct SlotSearch {
     freed: Option<usize>,
     /// Of the busy slots of this pass, the one that expires first.
     soonest: Option<Busy>,
+    /// How many slots were busy since the last look at all.
+    misses: usize,
 }
 
 impl SlotSearch {
     /// Begins at `first`, which is another than 0 only for a run that may share that slot with an outer run.
     pub(super) fn new(count: usize, first: usize, freed: Option<usize>) -> Self {
-        Self { count, slot: first, untried: Vec::from_iter((first != 0).then_some(0)), freed, soonest: None }
+        Self {
+            count,
+            slot: first,
+            untried: Vec::from_iter((first != 0).then_some(0)),
+            freed,
+            soonest: None,
+            misses: 0,
+        }
     }
 
     pub(super) const fn slot(&self) -> usize {
@@ -50,9 +63,38 @@ impl SlotSearch {
         let ends_in = |busy: &Busy| busy.expires_in.unwrap_or(Duration::MAX);
         let soonest = self.soonest.take().filter(|sooner| ends_in(sooner) < ends_in(&busy)).unwrap_or(busy);
         let Some(next) = self.untried.pop() else { return Some(soonest) };
-        (self.slot, self.soonest) = (next, Some(soonest));
+        (self.slot, self.soonest, self.misses) = (next, Some(soonest), self.misses + 1);
         None
     }
+
+    /// After a few misses, looks at the untried `slots` in one round trip. Keeps those that may be free, and the one that
+    /// expires first, whose holder the waiter is to know.
+    pub(super) fn narrow(
+        &mut self,
+        nodes: &mut Nodes,
+        slots: &[Key],
+        interrupt: &mut dyn Interrupt,
+    ) -> Result<(), Interrupted> {
+        if self.misses < FEW || self.untried.len() <= FEW {
+            return Ok(());
+        }
+        self.misses = 0;
+        let requests: Vec<_> = self.untried.iter().map(|slot| HeldFor(&slots[*slot])).collect();
+        // Not cut short at the end of the wait, which would leave all slots to be tried.
+        let held: Vec<_> =
+            nodes.ask_each(&requests, BootTime::NEVER, interrupt)?.iter().map(held_for).collect();
+        let soonest = (0..held.len()).filter(|at| !held[*at].is_zero()).min_by_key(|at| held[*at]);
+        let kept = soonest.into_iter().chain((0..held.len()).filter(|at| held[*at].is_zero()));
+        self.untried = kept.map(|at| self.untried[at]).collect();
+        Ok(())
+    }
+}
+
+/// Until a majority of the nodes is free. If too few answer, that may be now: an attempt will tell.
+fn held_for(answers: &Answers<Duration>) -> Duration {
+    let mut lengths: Vec<_> = answers.iter().flatten().flatten().map(|answer| answer.reply).collect();
+    lengths.sort_unstable();
+    lengths.get(Votes::majority(answers.len()) - 1).copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Which locks there are. They are found by their side keys, which outlive a run.
 
 use super::script::KeyNames;
-use super::{Request, TO_INSPECT, parse};
+use super::{Request, TO_INSPECT, left, parse};
 use crate::lease::{Key, Pattern, SideKey};
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
+use std::time::Duration;
 
 /// The side keys that show a lock.
 const TELLING: [SideKey; 4] = [SideKey::Last, SideKey::Tick, SideKey::Runs, SideKey::Fence];
@@ -124,5 +125,26 @@ impl Request for Trace<'_> {
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
         (self.key, TO_INSPECT)
+    }
+}
+
+/// For how long a slot stays held unless it is renewed: zero if it is free.
+pub struct HeldFor<'a>(pub &'a Key);
+
+impl Request for HeldFor<'_> {
+    type Reply = Duration;
+    const BATCH: usize = SMALL_BATCH;
+
+    fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
+        redis::cmd("PTTL").arg(self.0.as_bytes()).take()
+    }
+
+    fn read(&self, reply: Value) -> Result<Duration, Fault> {
+        let pttl = parse(reply)?;
+        Ok(if pttl == -2 { Duration::ZERO } else { left(pttl).unwrap_or(Duration::MAX) })
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.0, TO_INSPECT)
     }
 }
