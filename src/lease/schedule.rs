@@ -223,10 +223,8 @@ mod tests {
         for day in (0..42).filter(|day| runs(*day)) {
             for time in times {
                 let requested_at = ((4 + day) * DAY + time) * 1000;
-                if let Some(last) = &last {
-                    if last.overdue(requested_at, None, None).is_some() {
-                        alarms.push(day);
-                    }
+                if last.as_ref().is_some_and(|last| last.overdue(requested_at, None, None).is_some()) {
+                    alarms.push(day);
                 }
                 let (tick, schedule) = LearnedSchedule::after(last.as_ref(), period, requested_at);
                 let holder = Holder::new("root", "web1", 7, "report", None);

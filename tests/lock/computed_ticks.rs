@@ -173,8 +173,9 @@ fn summer_time_and_the_two_day_fields_follow_cron() {
 #[test]
 fn each_tick_runs_once_whenever_and_however_it_is_started() {
     const DAILY: &str = "0 3 * * *";
-    // Each start: its line, its time in 2025, and whether it runs.
-    let stories: [(&str, &[(&str, &str, bool)]); 10] = [
+    /// A line, its time in 2025, and whether it runs.
+    type Start = (&'static str, &'static str, bool);
+    let stories: [(&str, &[Start]); 10] = [
         (
             "no record",
             &[(DAILY, "01-08 14:00", true), (DAILY, "01-08 22:00", false), (DAILY, "01-09 03:00", true)],

@@ -49,7 +49,7 @@ fn each_effect_is_seen_with_its_option_and_not_without() {
     let Some(servers) = Servers::start("each_effect_is_seen_with_its_option_and_not_without") else { return };
     check_all(ENTRIES.iter().map(|entry| (entry.option.to_owned(), entry)), |entry| {
         let scene = || Scene::new(&servers, entry, None);
-        (entry.has_effect)(scene()) && (entry.has_effect)(scene().as_control()) == entry.is_default
+        (entry.has_effect)(scene()) && (entry.has_effect)(scene().into_control()) == entry.is_default
     });
 }
 

@@ -68,7 +68,7 @@ impl<'a> Scene<'a> {
         scene
     }
 
-    pub(super) fn as_control(self) -> Self {
+    pub(super) fn into_control(self) -> Self {
         Self { is_control: true, ..self }
     }
 
