@@ -45,7 +45,7 @@ pub(crate) fn show(server: &Server, rounds: usize) {
     println!("  --watch, from near by, keeps Redis {busy:.1} % busy; goal: 5 %");
 
     fleet.fill(0, 0);
-    server.ask(r#"EVAL "redis.call('SET', 'few', 'x', 'EX', 99) for n = 2, 1000 do redis.call('SET', 'few:slot:' .. n, 'x', 'EX', 99) end" 0"#);
+    server.ask(r#"EVAL "redis.call('SET', 'few', 'x', 'EX', 99) for n = 2, 1000 do redis.call('SET', 'few:slot:' .. n, 'x', 'EX', 99) end return 0" 0"#);
     fleet.row(
         "--slots 1000 --wait 1s, all held",
         "--slots 1000 --wait 1s -k few true",
@@ -74,8 +74,10 @@ impl Fleet<'_> {
         }
         let each = |count: usize, body: &str| {
             for from in (1..=count).step_by(10_000) {
-                self.server
-                    .ask(&format!("EVAL \"for n = {from}, {} do {body} end\" 0", count.min(from + 9999)));
+                self.server.ask(&format!(
+                    "EVAL \"for n = {from}, {} do {body} end return 0\" 0",
+                    count.min(from + 9999)
+                ));
             }
         };
         for side in [":last", ":runs", ":fence"] {

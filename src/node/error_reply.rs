@@ -16,11 +16,8 @@ pub(super) fn fault_of(error: &ServerError) -> Fault {
         if has_code { whole.split_once(' ').unwrap_or((whole, "")) } else { ("ERR", whole) };
     if details.contains("@user_script") && details.ends_with("ERR syntax error") {
         // The only syntax of our scripts that a server may lack is `SET … KEEPTTL`.
-        return Fault::new(
-            FaultKind::Misconfigured,
-            "this server is too old for nested runs, several locks and stop",
-        )
-        .with_hint("they need Redis 6.0 or later");
+        return Fault::new(FaultKind::Misconfigured, "this server is too old for nested runs and stop")
+            .with_hint("they need Redis 6.0 or later");
     }
     let code = code_of(code, details);
     let kind = classify(code, details);
