@@ -66,10 +66,10 @@ fn a_full_history_drops_the_oldest_success_first_but_none_of_the_ten_newest_runs
     let (note, size) = ("n".repeat(200), || server.redis.get("job:runs").expect("records").len());
     let kept = kept_after(&server, &note, [3].into_iter().chain([0; 30]));
     assert!(kept.len() < 31 && kept.ends_with(&[0, 0, 3]), "{kept:?}");
-    assert!((7400..=8192).contains(&size()), "{}", size());
+    assert!((6500..=8192).contains(&size()), "{}", size());
     let kept = kept_after(&server, &note, (10..40).chain([0, 0]));
     assert!(kept.starts_with(&[0, 0, 39, 38]) && !kept[2..].contains(&0) && !kept.contains(&3), "{kept:?}");
-    assert!((7400..=8192).contains(&size()), "{}", size());
+    assert!((6500..=8192).contains(&size()), "{}", size());
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 -- How many bytes are kept, and how many runs even if they need more.
 local HISTORY, ALWAYS_KEPT = 8192, 10
+-- Successes are dropped until this many are left. Only every sixth run then pays for taking the text apart.
+local TRIMMED = 7168
 -- No other record has the status 0 right behind its time.
 local SUCCESS = '^{"fencing":%d+,"ended":(%d+),"status":0,'
 
@@ -23,13 +25,16 @@ local function store_history(text)
       lines[#lines + 1] = text:sub(size + 1, to)
       size, to = to, text:find('\n', to + 1, true)
     end
-    for _, kind in ipairs({SUCCESS, ''}) do
+    local function drop(kind, most)
       for i = #lines, ALWAYS_KEPT + 1, -1 do
-        if size + 3 <= HISTORY then break end
+        if size <= most then break end
         if lines[i]:find(kind) then size = size - #table.remove(lines, i) end
       end
     end
-    text = table.concat(lines) .. (size < #text and '...' or '')
+    drop(SUCCESS, TRIMMED)
+    drop('', HISTORY - 3)
+    if size < #text then lines[#lines + 1] = '...' end
+    text = table.concat(lines)
   end
   redis.call('SET', at.r, text, 'PX', RECORD_LIFE)
 end
