@@ -139,7 +139,7 @@ fn merged(found: &[KeyState], nodes: usize) -> KeyState {
     }
     KeyState {
         busy,
-        // The node with the newest record may have been down during the last success, and the second release omits it.
+        // The node with the newest record may have been down during the last success, and 4edfb1e omits it.
         last: last.map(|last| Record { succeeded: history.last_success(), ..last.clone() }),
         tick: ticks.max_by_key(|tick_record| tick_record.tick.requested_at).cloned(),
         newest: found.iter().filter_map(|one| one.newest.clone()).max_by_key(|newest| newest.number),

@@ -220,7 +220,7 @@ fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
     }
 }
 
-/// Skips the first release, which has neither `--once-per` nor a compatible `REDLOCK_RUN_HELD`.
+/// Skips 4078385, which has neither `--once-per` nor a compatible `REDLOCK_RUN_HELD`.
 #[test]
 fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
     for old in releases("old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested") {

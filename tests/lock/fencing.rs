@@ -86,7 +86,7 @@ fn the_counter_equals_the_jobs_token() {
 fn no_trace_creates_no_counter_and_gives_the_job_no_fencing_token() {
     let server = Server::start();
     let script = "echo \"${REDLOCK_RUN_FENCING_TOKEN-unset}\"";
-    // --no-fencing is an alias, for compatibility with the first version.
+    // --no-fencing is an alias, for compatibility with 4078385.
     for option in ["--no-trace", "--no-fencing"] {
         sh(&server, &[option], script).finish().stdout("unset\n").expect_status(0);
     }

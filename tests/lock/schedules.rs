@@ -172,7 +172,7 @@ fn current_rule(period: Period, last: Option<&TickRecord>, requested_at: u64) ->
         .then(|| record(LearnedSchedule::after(last, period, requested_at)))
 }
 
-/// The rule of the first releases: after a run, skip all requests for three quarters of a period.
+/// The rule of 4edfb1e: after a run, skip all requests for three quarters of a period.
 fn old_rule(period: Period, last: Option<&TickRecord>, requested_at: u64) -> Option<TickRecord> {
     let is_done =
         last.is_some_and(|last| requested_at < last.tick.requested_at + millis(period.length()) * 3 / 4);
@@ -209,7 +209,7 @@ fn a_single_disruption_never_skips_or_repeats_a_tick() {
 }
 
 /// Random disruptions can follow each other, so a few errors remain: outages at the same time on two days look like a
-/// schedule. The rule of the first releases gets one tick in 20 wrong.
+/// schedule. The rule of 4edfb1e gets one tick in 20 wrong.
 #[test]
 fn regular_schedules_skip_or_repeat_at_most_one_tick_in_4000() {
     for line in &REGULAR {
@@ -399,7 +399,7 @@ fn tick_records_are_compatible_with_the_first_releases_in_both_directions() {
     let server = Server::start();
     assert!(job_runs(&server, "1h"));
     let current = server.redis.get("job:tick").expect("a tick record");
-    // The first releases read the first member and `command`.
+    // 4edfb1e reads the first member and `command`.
     let members: Vec<&str> =
         current.split(',').map(|member| member.split(':').next().expect("a name")).collect();
     assert_eq!(

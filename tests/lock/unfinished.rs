@@ -271,7 +271,7 @@ fn the_history_says_when_runs_were_left_out_and_keeps_an_old_failure() {
     outcome.stdout_contains("exit 3").stderr_contains("older runs of 'job' were left out").expect_status(0);
 }
 
-/// The second release writes only `KEY:last`, without the time of the last success.
+/// 4edfb1e writes only `KEY:last`, without the time of the last success.
 #[test]
 fn a_success_is_still_known_after_a_failure_of_an_older_release() {
     let server = Server::start();

@@ -185,7 +185,7 @@ fn check_suggests_sufficient_rights_and_names_each_missing_one() {
     }
 }
 
-/// The rights that each released version documents. Later versions must not need more.
+/// The rights that 4078385 documents, and those of 4edfb1e and c2c459a. Later versions must not need more.
 const RELEASED_RIGHTS: [&str; 2] = [
     "~job ~job:* +eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +lpop +rpush",
     "~job ~job:* +eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush +lpush +lrange",
@@ -209,7 +209,7 @@ fn the_rights_documented_by_any_version_are_enough_for_every_run() {
     }
 }
 
-/// The rights of the first version do not include LPUSH.
+/// The rights of 4078385 do not include LPUSH.
 #[test]
 fn a_waiter_puts_back_a_foreign_list_element_with_any_versions_rights() {
     for rights in RELEASED_RIGHTS {

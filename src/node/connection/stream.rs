@@ -13,6 +13,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 /// Maximum size of a reply, in bytes. The largest expected one is a `SCAN` page of some thousand keys.
 const LONGEST_REPLY: usize = 8 * 1024 * 1024;
 
+/// The parser reads an unfinished line again with each further piece, which takes quadratic time.
+const LONGEST_LINE: usize = 2 * 1024 * 1024;
+
 /// The first byte with which a server that wants TLS answers a plain request.
 const TLS_ALERT: u8 = 0x15;
 
@@ -34,7 +37,7 @@ pub(super) struct Stream {
 impl Stream {
     pub(super) fn new(transport: Transport) -> Self {
         Self {
-            source: Source { transport, read: 0, received: false, stopped: None },
+            source: Source { transport, read: 0, line: 0, received: false, stopped: None },
             parser: Parser::new(),
             unsent: Vec::new(),
             broken: None,
@@ -162,6 +165,8 @@ struct Source {
     transport: Transport,
     /// How many bytes of the present reply were read.
     read: usize,
+    /// How many bytes were read since the last line end.
+    line: usize,
     /// The server has sent something.
     received: bool,
     stopped: Option<Stopped>,
@@ -178,7 +183,7 @@ impl Read for Source {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let most = buffer.len().min(LONGEST_REPLY.saturating_sub(self.read));
         let stopped = loop {
-            if most == 0 {
+            if most == 0 || self.line >= LONGEST_LINE {
                 break Stopped::TooLong;
             }
             let read = match &mut self.transport {
@@ -191,6 +196,8 @@ impl Read for Source {
                 Ok(count) => {
                     self.received = true;
                     self.read += count;
+                    let after_last_end = buffer[..count].iter().rev().position(|byte| *byte == b'\n');
+                    self.line = after_last_end.unwrap_or(self.line + count);
                     return Ok(count);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break Stopped::NotYet,

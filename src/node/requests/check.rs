@@ -20,7 +20,7 @@ pub(in crate::node) fn facts(reply: Value) -> Result<Facts, Fault> {
     Ok(facts.map(|(name, value)| (name.to_owned(), value.trim_end().to_owned())).collect())
 }
 
-/// The commands that every run needs. The rest of `TO_HOLD` is optional, because the first version's ACL did not
+/// The commands that every run needs. The rest of `TO_HOLD` is optional, because the ACL of 4078385 did not
 /// include it. Order matters to `check`: SET makes the key a string, so RPUSH fails and leaves no list.
 pub const NEEDED: &[&str] = TO_HOLD.split_at(11).0;
 

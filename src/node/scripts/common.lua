@@ -57,7 +57,7 @@ local function write_error()
 end
 
 -- Returns 0 if K:wake is absent, 1 if it holds our wake-up, nil for other data, which must not be touched. If LRANGE is
--- denied (the first version's ACL lacks it), a wake-up is recognised only by its short TTL.
+-- denied (4078385 did not ask for it), a wake-up is recognised only by its short TTL.
 local function wake_ups()
   local kind = at.w and redis.call('TYPE', at.w).ok
   if kind == 'none' then return 0 end
