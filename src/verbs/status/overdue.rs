@@ -21,9 +21,20 @@ pub(super) enum Step {
     End,
 }
 
-/// `None` if no run of a tick is known.
-pub(super) fn due(slot: &State) -> Option<Due> {
-    next_tick(slot).or_else(|| end_of_first_run(slot))
+impl State {
+    /// `None` unless the lock's runs have ticks.
+    pub(super) fn due(&self) -> Option<Due> {
+        next_tick(self).or_else(|| end_of_first_run(self))
+    }
+
+    /// The next tick, or the one that was missed.
+    pub(super) fn next(&self) -> Option<SystemTime> {
+        self.due().filter(|due| due.what == Step::Start).map(|due| due.at)
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        self.due().is_some_and(|due| due.is_missed)
+    }
 }
 
 fn next_tick(slot: &State) -> Option<Due> {

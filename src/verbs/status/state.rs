@@ -1,6 +1,5 @@
 //! What is known of a lock and of each of its slots.
 
-use super::overdue::{Due, Step, due};
 use super::run::Run;
 use crate::lease::{Holder, InLine, Key, Occupant, Reader, Record, moment};
 use crate::node::KeyState;
@@ -130,19 +129,5 @@ impl State {
 
     pub(super) fn last_success(&self) -> Option<SystemTime> {
         self.last_ended()?.last_success().map(moment)
-    }
-
-    /// `None` unless the lock's runs have ticks.
-    pub(super) fn due(&self) -> Option<Due> {
-        due(self)
-    }
-
-    /// The next tick, or the one that was missed.
-    pub(super) fn next(&self) -> Option<SystemTime> {
-        self.due().filter(|due| due.what == Step::Start).map(|due| due.at)
-    }
-
-    pub(super) fn is_overdue(&self) -> bool {
-        self.due().is_some_and(|due| due.is_missed)
     }
 }
