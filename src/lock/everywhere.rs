@@ -39,7 +39,7 @@ pub fn everywhere<R: Request>(
                 match answer {
                     Some(Ok(answer)) => *reply = Some(answer.reply),
                     Some(Err(fault)) if missed.iter().all(|(known, _)| *known != index) => {
-                        missed.push((index, fault))
+                        missed.push((index, fault));
                     }
                     _ => {}
                 }

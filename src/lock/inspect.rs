@@ -130,7 +130,7 @@ fn merged(found: &[KeyState], nodes: usize) -> KeyState {
     let last = found.iter().filter_map(|one| one.last.as_ref());
     let last = last.max_by_key(|last| (last.fencing, last.end == RunEnd::Lost(true)));
     let ticks = found.iter().filter_map(|one| one.tick.as_ref());
-    let mut busy = agreed(found.iter().map(|one| &one.busy), nodes);
+    let mut busy = agreed(&found.iter().map(|one| &one.busy).collect::<Vec<_>>(), nodes);
     // A node that has missed `resume` costs the lock its spare node, for days.
     if let (Occupant::Nobody, Some(one)) =
         (&busy.occupant, found.iter().find(|one| one.busy.occupant.is_pause()))
@@ -175,10 +175,12 @@ fn readers(found: &[KeyState], nodes: usize) -> Vec<Reader> {
 }
 
 /// The lock that a majority of the `nodes` may have, given what some of them have answered.
-pub(super) fn agreed<'a>(found: impl Iterator<Item = &'a Busy> + Clone, nodes: usize) -> Busy {
-    let votes = |one: &&Busy| nodes - found.clone().filter(|other| !other.is_like(one)).count();
-    let held =
-        found.clone().filter(|one| one.occupant != Occupant::Nobody && votes(one) >= Votes::majority(nodes));
+pub(super) fn agreed(found: &[&Busy], nodes: usize) -> Busy {
+    let votes = |one: &&Busy| nodes - found.iter().filter(|other| !other.is_like(one)).count();
+    let held = found
+        .iter()
+        .copied()
+        .filter(|one| one.occupant != Occupant::Nobody && votes(one) >= Votes::majority(nodes));
     // Of equal ones, the longest value has the most to tell, such as a request to stop.
     held.max_by_key(|one| (votes(one), one.value.len())).cloned().unwrap_or(Busy::NOBODY)
 }

@@ -63,7 +63,7 @@ pub struct Held {
 #[derive(Debug)]
 pub enum NotAcquired {
     /// The lock was still held when the wait limit passed.
-    Busy(Busy),
+    Busy(Box<Busy>),
     /// This tick has already been completed. Includes the request time of our run.
     Done(Box<TickRecord>, u64),
     /// This newer run has been started. Includes the name of the key that says so.

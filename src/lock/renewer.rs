@@ -49,7 +49,7 @@ pub enum LeaseEvent {
 /// Who holds the lock after we lost it.
 #[derive(Debug)]
 pub enum NewOwner {
-    Holder(Busy),
+    Holder(Box<Busy>),
     Nobody,
     /// Redis did not reply, or the run ended first.
     Unknown,
@@ -362,7 +362,7 @@ impl RenewerThread {
         let found = inspect(nodes, key, &[], self.held.lease.valid_until, &mut self.stop);
         self.events.send(LeaseEvent::NewOwner(match found {
             Ok(found) if found.busy.occupant == Occupant::Nobody => NewOwner::Nobody,
-            Ok(found) => NewOwner::Holder(found.busy),
+            Ok(found) => NewOwner::Holder(Box::new(found.busy)),
             Err(_) => NewOwner::Unknown,
         }));
     }

@@ -124,7 +124,7 @@ fn a_release_lets_the_third_node_decide() {
 fn a_lock_is_free_only_if_two_nodes_lack_it() {
     let is_free = |answers: Answers<Busy>| {
         let found: Vec<_> = answers.iter().flatten().flatten().map(|answer| &answer.reply).collect();
-        (found.len() >= 2).then(|| agreed(found.into_iter(), 3).occupant == Occupant::Nobody)
+        (found.len() >= 2).then(|| agreed(&found, 3).occupant == Occupant::Nobody)
     };
     check(
         |yes| if yes { held() } else { Busy::NOBODY },

@@ -77,6 +77,9 @@ fn route(routes: &mut Routes, server: Server, position: usize) {
     }
 }
 
+/// What a server has said to one request.
+type Asked<R> = Result<Answer<<R as Request>::Reply>, Fault>;
+
 impl Nodes {
     /// Sends each request to every node, and returns their answers in the order of the requests. A request may be
     /// carried out twice. Takes a round trip for each [`Request::BATCH`], and in a cluster one more to learn where the keys are.
@@ -116,7 +119,9 @@ impl Nodes {
                 let Answer { reply: parts, sent_at } = match answer {
                     Ok(answer) => answer,
                     Err(fault) => {
-                        positions.iter().for_each(|at| answers[*at][index] = Some(Err(fault.clone())));
+                        for at in &*positions {
+                            answers[*at][index] = Some(Err(fault.clone()));
+                        }
                         continue;
                     }
                 };
@@ -173,7 +178,7 @@ impl Nodes {
         requests: &[(Server, R)],
         limit: BootTime,
         interrupt: &mut dyn Interrupt,
-    ) -> Result<Vec<Result<Answer<R::Reply>, Fault>>, Interrupted> {
+    ) -> Result<Vec<Asked<R>>, Interrupted> {
         self.round = self.round.wrapping_add(1);
         let (round, spare) = (self.round, self.count() - Votes::majority(self.count()));
         let silences: Vec<_> =

@@ -89,8 +89,6 @@ fn classify(code: &str, details: &str) -> FaultKind {
     match (code, missing_right(details)) {
         ("NOAUTH" | "WRONGPASS" | "DENIED", _) => FaultKind::Denied(Denied::Login),
         ("WRONGTYPE", _) => FaultKind::NotALock,
-        // We follow redirections, so the servers send us in a circle. They will agree in a moment.
-        ("MOVED" | "ASK", _) => FaultKind::CannotServe,
         ("CROSSSLOT", _) => FaultKind::Misconfigured,
         ("ERR", _) if says(&["DB index", "invalid DB"]) => FaultKind::Misconfigured,
         // In a script, a denial has the error code ERR.
@@ -101,6 +99,7 @@ fn classify(code: &str, details: &str) -> FaultKind {
             FaultKind::Denied(Denied::Login)
         }
         ("ERR", _) if is_unsupported(&details.to_ascii_lowercase()) => FaultKind::Denied(Denied::NotOffered),
+        // Also MOVED and ASK: we follow redirections, so the servers send us in a circle. They will agree in a moment.
         _ => FaultKind::CannotServe,
     }
 }

@@ -102,7 +102,7 @@ fn force(client: &mut Client, key: &Key) -> Result<ExitStatus> {
     client.warn_of_default_url();
     match found.busy.occupant {
         Occupant::Run(_) | Occupant::Acquire(_) | Occupant::Readers(_) | Occupant::OtherTool => {
-            say(&messages::held_by(key, &found.busy))
+            say(&messages::held_by(key, &found.busy));
         }
         Occupant::Nobody if key.as_bytes().contains(&b'*') => return Err(usage(ONE_AT_A_TIME).into()),
         Occupant::Nobody => {

@@ -18,13 +18,20 @@ use crate::support::{JobDir, Outcome, Run, Server, in_parallel, trials, wait_unt
 const PASSWORD: &str = "secret";
 
 /// A released program and its README.
-struct Release {
-    program: PathBuf,
+pub(super) struct Release {
+    pub(super) program: PathBuf,
     readme: String,
 }
 
+impl Release {
+    /// A file of its sources.
+    pub(super) fn page(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.program.with_file_name("source").join(name)).ok()
+    }
+}
+
 /// All releases. Outside `make compat`, reports `test` as skipped and returns none.
-fn releases(test: &str) -> Vec<Release> {
+pub(super) fn releases(test: &str) -> Vec<Release> {
     let Some(dir) = std::env::var_os("REDLOCK_RELEASES") else {
         crate::support::skip(test, "only `make compat` builds the releases");
         return Vec::new();

@@ -81,7 +81,9 @@ fn a_pattern_matches_as_in_the_shell_and_finds_the_slots_of_its_locks() {
     }
     let line = ["--slots", "3", "--key", "test-db", "--", "sh", "-c", SLEEPS];
     let mut holders: Vec<_> = (0..2).map(|_| Run::on(&server, line).spawn()).collect();
-    holders.iter_mut().for_each(|holder| drop(holder.job()));
+    for holder in &mut holders {
+        holder.job();
+    }
     assert_eq!(run(&server, &["status", "t*-db"]).stdout_text().matches("\theld").count(), 2);
 }
 

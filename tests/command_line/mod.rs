@@ -4,6 +4,8 @@
 mod acquire_verb;
 /// Bad input.
 mod bad_input;
+/// The line and shared locks beside the released programs.
+mod beside_releases;
 /// `check`.
 mod check;
 /// Arguments, durations, precedence.

@@ -41,7 +41,9 @@ fn assert_lines(outcome: Outcome, count: usize) {
 fn the_status_of_a_thousand_locks_takes_under_twenty_round_trips() {
     for nodes in [1, 3] {
         let servers: Vec<_> = (0..nodes).map(|_| Server::start()).collect();
-        servers.iter().for_each(|server| fleet(server, 1000));
+        for server in &servers {
+            fleet(server, 1000);
+        }
         let far: Vec<_> = servers.iter().map(|server| Far::from(&server.socket())).collect();
         assert_lines(at(&far.iter().map(Far::url).collect::<Vec<_>>().join(" "), &["status"]), 1000);
         let trips = far[0].round_trips();

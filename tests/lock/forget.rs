@@ -48,7 +48,9 @@ fn other_data_under_our_names_stays() {
     let server = Server::start();
     let theirs =
         [("job:last", "1"), ("job:fence", "1798227771914299"), ("job:tick", "{}"), ("job:newest", "x")];
-    theirs.iter().for_each(|(key, value)| server.redis.send(&["SET", key, value]));
+    for (key, value) in theirs {
+        server.redis.send(&["SET", key, value]);
+    }
     server.redis.send(&["RPUSH", "job:runs", "x"]);
     at(&server.url(), &["forget", KEY]).any_output().expect_status(1);
     assert_eq!(server.redis.query::<Vec<String>>(&["KEYS", "*"]).len(), 5);

@@ -174,6 +174,8 @@ fn a_verb_that_may_wait_survives_an_outage_at_its_first_step() {
     let mut verbs = [start(&["acquire", "--wait", "10m", "--ttl", "1h", "prod-*"]), start(&["stop", KEY])];
     stays("both try again", Duration::from_secs(1), || verbs.iter_mut().all(|verb| verb.status().is_none()));
     proxy.set(Mode::Pass);
-    verbs.iter_mut().for_each(|verb| verb.finish().any_output().expect_status(0));
+    for verb in &mut verbs {
+        verb.finish().any_output().expect_status(0);
+    }
     holder.finish().any_output().expect_signal(SIGTERM);
 }

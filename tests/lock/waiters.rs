@@ -55,8 +55,8 @@ impl<'a> Waiters<'a> {
 
     /// A run in line, whose job notes `name` and then runs `script`.
     #[track_caller]
-    pub(super) fn wait(&self, name: impl ToString, options: &[&str], script: &str) -> Running {
-        self.enter(self.run(options, &format!("printf '{} ' >>served; {script}", name.to_string())))
+    pub(super) fn wait(&self, name: impl std::fmt::Display, options: &[&str], script: &str) -> Running {
+        self.enter(self.run(options, &format!("printf '{name} ' >>served; {script}")))
     }
 
     /// Runs in line that are named from 1 to `count`.

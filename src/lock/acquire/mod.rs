@@ -286,13 +286,13 @@ impl<'a> Acquisition<'a> {
         let (busy, over) = (Busy { place: self.line.place.clone(), ..busy }, self.turn == Turn::Last);
         self.search = SlotSearch::new(self.options.slots.len(), 0, None);
         if !over && self.line.must_enter(self.nodes) {
-            self.last_seen = Some(NotAcquired::Busy(busy));
+            self.last_seen = Some(NotAcquired::Busy(busy.into()));
             return Ok(());
         }
         if over || !report(Progress::Busy(&busy)) {
-            return Err(NotAcquired::Busy(busy));
+            return Err(NotAcquired::Busy(busy.into()));
         }
-        self.last_seen = Some(NotAcquired::Busy(busy.clone()));
+        self.last_seen = Some(NotAcquired::Busy(busy.clone().into()));
         let polled = self.waiter.polls;
         let (slots, behind) = (&self.options.slots, (&busy, index));
         let freed = self.waiter.wait(self.nodes, slots, self.line.ticket(), behind, self.limit, interrupt)?;
@@ -323,7 +323,9 @@ impl<'a> Acquisition<'a> {
         }
         if now >= self.limit {
             let disagree = || Fault::split(&self.nodes.describe(), self.options.key());
-            return Err(holder.map_or_else(|| NotAcquired::Fault(disagree()), NotAcquired::Busy));
+            return Err(holder
+                .map(Box::new)
+                .map_or_else(|| NotAcquired::Fault(disagree()), NotAcquired::Busy));
         }
         // Capped, because the attempt may have waited for a hung node.
         let longest = (SPLIT_DELAY + 3 * now.after(self.sent_at)).min(SPLIT_TIMEOUT / 4);

@@ -96,6 +96,7 @@ pub(super) struct Connection {
     limit: BootTime,
 }
 
+#[expect(clippy::large_enum_variant, reason = "one for each server, and nearly always a session")]
 enum State {
     Closed,
     /// The host name is being resolved, or the Sentinels are being asked.
