@@ -9,7 +9,7 @@ Usage: redlock-run [OPTIONS] --key KEY [--] COMMAND [ARG]...
 ";
 
 /// The options that most people need.
-const FIRST: [&str; 6] = ["key", "url", "nonblock", "wait", "time-limit", "schedule"];
+const FIRST: [&str; 7] = ["key", "url", "nonblock", "wait", "shared", "time-limit", "schedule"];
 
 /// Verbs that a package has already run for its user.
 const FOR_INSTALLING: [&str; 2] = ["completions", "man"];

@@ -149,6 +149,9 @@ pub(super) fn not_understood(error: &clap::Error, words: &[OsString]) -> UserErr
     let usage_line = text.lines().find_map(|line| line.strip_prefix("Usage: "));
     let hint = match (error.kind(), error.get(ContextKind::InvalidArg), usage_line) {
         (ErrorKind::UnknownArgument, Some(ContextValue::String(option)), _) => guess::hint(option, words),
+        (ErrorKind::MissingRequiredArgument, _, Some(line)) if line.starts_with("redlock-run resume") => {
+            format!("{line}; redlock-run status shows what is paused")
+        }
         (ErrorKind::MissingRequiredArgument, _, Some(line)) => line.to_owned(),
         _ => guess::hint("", words),
     };

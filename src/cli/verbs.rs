@@ -54,15 +54,15 @@ pub struct StatusArgs {
     #[arg(long)]
     pub watch: bool,
 
-    /// Show the last runs, the newest first
+    /// Show the last runs of each lock, its newest first
     #[arg(long, conflicts_with_all = ["watch", "metrics"])]
     pub history: bool,
 
-    /// For monitoring: list the locks whose last run failed or has no end; with --history, only such runs
+    /// For monitoring: list the locks whose last run failed or has no end, until one succeeds; with --history, only such runs
     #[arg(long, conflicts_with_all = ["watch", "metrics"])]
     pub failed: bool,
 
-    /// For monitoring: list the locks whose scheduled run is overdue
+    /// For monitoring: list the locks whose scheduled run is overdue, by a quarter of the gap between ticks (30s to 90m)
     #[arg(long, conflicts_with_all = ["watch", "history", "metrics"])]
     pub overdue: bool,
 
@@ -198,7 +198,7 @@ pub struct PauseArgs {
     #[arg(long, value_name = "N")]
     pub slots: Option<OsString>,
 
-    /// Lock names, or patterns with *
+    /// Lock names, or patterns with *. A pattern misses a job that has never run: name it
     #[arg(value_name = "KEY", required = true)]
     pub keys: Vec<OsString>,
 }

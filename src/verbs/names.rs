@@ -83,9 +83,9 @@ pub(super) fn none_matches(pattern: &[u8]) -> UserError {
 
 /// As in `13 jobs`, with its verb: all slots of a lock are one job.
 pub(super) fn jobs<'a>(keys: impl Iterator<Item = &'a Key>) -> (String, &'static str) {
-    match keys.map(Key::without_slot).collect::<BTreeSet<_>>().len() {
-        1 => ("1 job".to_owned(), "is"),
-        count => (format!("{count} jobs"), "are"),
+    match &*Vec::from_iter(keys.map(Key::without_slot).collect::<BTreeSet<_>>()) {
+        [key] => (format!("job {key}"), "is"),
+        all => (format!("{} jobs", all.len()), "are"),
     }
 }
 

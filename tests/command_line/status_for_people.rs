@@ -167,7 +167,7 @@ fn one_lock_is_told_in_full() {
     let expected = "\
 nightly: idle
       Next: tomorrow 03:00
-   Success: none is known
+   Last ok: none is known
 
 RESULT  ENDED        TOOK  HOLDER
 exit 3  today 03:00  41s   root@web2
@@ -178,7 +178,7 @@ exit 3  today 03:00  41s   root@web2
             "deploy",
             &["deploy: running 5m on ci-7, 2 wait\n", "Holder: root@ci-7 (pid 4211, job), today 11:55\n"][..],
         ),
-        ("deploy", &["Note: https://ci.example.com/7\n", "unless it is renewed", "Success: yesterday 12:00"]),
+        ("deploy", &["Note: https://ci.example.com/7\n", "unless it is renewed", "Last ok: yesterday 12:00"]),
         ("deploy", &["Waiting: root@ci-1 (pid 4211, job), for 3m\n   Waiting: root@ci-2 "]),
         ("import", &["import: stopping on web3\n", "the job was asked to end"]),
         ("report", &["report: overdue\n", "Next: was due today 09:00\n", "no end  began today 09:00"]),

@@ -17,7 +17,7 @@ fn assert_forgets(url: &str, keys: impl Fn() -> Vec<String>) {
     in_slot.env("REDLOCK_RUN_URL", url).finish().expect_status(1);
     at(url, &["-k", "older", "true"]).expect_status(0);
     at(url, &["status", "--failed"]).stdout_contains("old: ").expect_status(1);
-    at(url, &["forget", "old"]).stderr("redlock-run: forgot 1 job\n").expect_status(0);
+    at(url, &["forget", "old"]).stderr("redlock-run: forgot job 'old'\n").expect_status(0);
     at(url, &["status", "--failed"]).expect_status(0);
     wait_until("only the other lock has keys", SOON, || keys().iter().all(|key| key.starts_with("older:")));
     at(url, &["status"]).stdout_contains("older\t").expect_status(0);

@@ -143,7 +143,7 @@ fn other_data_is_neither_paused_nor_touched() {
 fn all_recorded_or_given_slots_are_paused() {
     let server = Server::start();
     succeed(&server, "--slots 3 -k job true");
-    run(&server, "pause job").stderr_contains("1 job is paused").expect_status(0);
+    run(&server, "pause job").stderr_contains("job 'job' is paused").expect_status(0);
     run(&server, "-nq --slots 3 -k job true").expect_status(75);
     succeed(&server, "pause --slots 20 new");
     run(&server, "-nq --slots 20 -k new true").expect_status(75);
@@ -158,7 +158,7 @@ fn a_lock_of_a_run_around_it_is_left_out_and_readers_are_waited_for() {
         let outcome = run(&server, &format!("{mode} -k migrate redlock-run pause -w 5s migrate idle"));
         outcome
             .stderr_contains("lock 'migrate' is not paused")
-            .stderr_contains("1 job is paused")
+            .stderr_contains("job 'job' is paused")
             .expect_status(0);
     }
     let reader = holding(&server, &["-s"]);
@@ -186,7 +186,7 @@ fn the_rights_of_earlier_releases_are_enough() {
         pause.wait_for_stderr("may start again meanwhile");
         job.signal(SIGTERM);
         pause.finish().any_output().expect_status(0);
-        as_user("resume").finish().stderr_contains("resumed 1 job").expect_status(0);
+        as_user("resume").finish().stderr_contains("resumed job 'job'").expect_status(0);
     }
 }
 
@@ -202,7 +202,7 @@ fn a_node_that_misses_resume_is_named_and_its_pause_is_shown() {
     std::fs::rename(&hidden, &socket).expect("a socket");
     at(&urls, &["status", "--json", "jo*"]).stdout_contains(r#""paused":true"#).expect_status(0);
     at(&urls, &["-n", "-k", KEY, "true"]).expect_status(0);
-    at(&urls, &["resume", KEY]).stderr_contains("resumed 1 job").expect_status(0);
+    at(&urls, &["resume", KEY]).stderr_contains("resumed job 'job'").expect_status(0);
     assert!(!servers[2].redis.exists(KEY));
 }
 

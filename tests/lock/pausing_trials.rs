@@ -31,7 +31,7 @@ fn assert_pauses_beside_workers(near: &str, far: &str, dir: &Path) {
         let before = read("started").lines().count();
         wait_until("all slots are at work", SOON, || read("started").lines().count() >= before + 4);
         let mut pause = Run::without_url(["pause", "wor*"]).env("REDLOCK_RUN_URL", far).spawn();
-        pause.wait_for_stderr("1 job is paused");
+        pause.wait_for_stderr("job 'work' is paused");
         let told = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_micros();
         let outcome = pause.finish().within(JOB + Duration::from_secs(2));
         slowest = slowest.max(outcome.took);
@@ -40,7 +40,7 @@ fn assert_pauses_beside_workers(near: &str, far: &str, dir: &Path) {
         // A fencing token is the time at which Redis has granted the lock.
         let last = read("started").lines().map(|token| token.parse::<u128>().expect("a token")).max();
         assert!(last < Some(told), "a run got its lock at {last:?}, after the first line at {told}");
-        at(far, &["resume", "work"]).stderr_contains("resumed 1 job").expect_status(0);
+        at(far, &["resume", "work"]).stderr_contains("resumed job 'work'").expect_status(0);
     }
     println!("{} pauses, the slowest in {slowest:.2?}", trials(1));
 }

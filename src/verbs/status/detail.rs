@@ -40,7 +40,10 @@ pub(super) fn text(screen: Screen, grid: &mut Grid, lock: &Lock) -> String {
     runs.retain(|run| !matches!(run, Run::Running(_)));
     if !runs.is_empty() {
         let success = lock.last_success().map_or_else(|| "none is known".to_owned(), when);
-        text += &fact(screen, "Success", &success.into());
+        if lock.slots.len() > 1 {
+            let _ = writeln!(text, "{}:", screen.paint(Tone::Heading, "all slots"));
+        }
+        text += &fact(screen, "Last ok", &success.into());
         text += "\n";
         text += &table::runs(screen, grid, runs.iter().take(RUNS).map(|run| (None, *run)));
     }

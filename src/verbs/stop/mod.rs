@@ -141,7 +141,7 @@ impl Stop<'_> {
             let slots = if self.all_slots { "--all-slots " } else { "" };
             let key = if self.all_slots { target.key.without_slot() } else { target.key.clone() };
             return hint(&format!(
-                "to kill it after its --kill-after: redlock-run stop --force {slots}{}",
+                "to kill it instead: redlock-run stop --force {slots}{}",
                 argument(&key)
             ));
         }
