@@ -140,10 +140,7 @@ impl Stop<'_> {
         if self.kind == StopKind::Plain {
             let slots = if self.all_slots { "--all-slots " } else { "" };
             let key = if self.all_slots { target.key.without_slot() } else { target.key.clone() };
-            return hint(&format!(
-                "to kill it instead: redlock-run stop --force {slots}{}",
-                argument(&key)
-            ));
+            return hint(&format!("to kill it instead: redlock-run stop --force {slots}{}", argument(&key)));
         }
         let older = "KILL comes after the run's --kill-after, but an older redlock-run takes --force for a plain stop";
         let (host, pid) = (escape(target.holder.host().as_bytes()), target.holder.pid);
