@@ -115,15 +115,16 @@ pub(super) fn help_for_a_host(words: &[OsString]) -> Option<UserError> {
     has_value.then(|| usage("-h prints the help, and nothing was run").hint(NAMES_A_HOST))
 }
 
-/// Rejects `-V --key job -- deploy`, and the same with the help: a script would take the status 0 for the command's.
+/// Rejects `-V --key job -- deploy`, and the same with `-h`: a script would take the status 0 for the command's. Whoever
+/// spells out `--help` wants the help.
 pub(super) fn text_instead_of_a_run(words: &[OsString]) -> Option<UserError> {
     let flag = |short, long| Arg::new(long).short(short).long(long).action(ArgAction::Count);
     let parser = RunArgs::command().no_binary_name(true).disable_help_flag(true).disable_version_flag(true);
     let found = parser.args([flag('h', "help"), flag('V', "version")]).try_get_matches_from(words).ok()?;
     let (fact, hint) = match (found.get_count("version"), found.get_count("help")) {
         (1.., _) => ("-V prints the version", "leave it out; -v prints each step"),
-        (_, 1..) if found.contains_id("key") => {
-            ("--help prints the help", "leave it out, or put it behind the command")
+        (_, 1..) if found.contains_id("key") && !words.iter().any(|word| word == "--help") => {
+            ("-h prints the help", "leave it out, or put it behind the command")
         }
         _ => return None,
     };

@@ -161,10 +161,10 @@ fn every_option_of_each_release_still_works() {
             let help = installed.run(&format!("redlock-run {verb} --help")).stdout_text();
             let help = if verb == "--key" { installed.run("redlock-run --help").stdout_text() } else { help };
             let is_verb = verb == "--key" || help.contains(&format!("Usage: redlock-run {verb}"));
-            // Exceptions: --watch never exits, and the current program rejects the help or the version with a command.
+            // Exceptions: --watch never exits, and the current program rejects -h or the version with a command.
             let differs = |option: &String| {
                 option.starts_with("--watch")
-                    || verb == "--key" && ["-h ", "--help ", "-V ", "--version "].contains(&option.as_str())
+                    || verb == "--key" && ["-h ", "-V ", "--version "].contains(&option.as_str())
             };
             let options = options(&help).into_iter().filter(|option| is_verb && !differs(option));
             options

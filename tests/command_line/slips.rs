@@ -165,12 +165,12 @@ fn the_version_or_the_help_is_not_printed_instead_of_running_a_command() {
     for line in
         ["-V --key d -- deploy", "--key d --version -c deploy", "-nV -k d deploy", "-V status --failed"]
             .into_iter()
-            .chain(["--key d --help -- deploy", "-nh -k d deploy"])
+            .chain(["-nh -k d deploy"])
     {
         let words: Vec<&str> = line.split(' ').collect();
         run_without_redis(&words).stderr_contains("and nothing was run").expect_status(64);
     }
-    for line in [&["-V"][..], &["-v", "--version"], &["--key", KEY, "--help"]] {
+    for line in [&["-V"][..], &["-v", "--version"], &["--key", KEY, "--help", "--", "deploy"]] {
         run_without_redis(line).stdout_contains("redlock-run ").expect_status(0);
     }
     run_without_redis(&["--help", "status"]).stdout_contains("Usage: redlock-run status").expect_status(0);
