@@ -91,7 +91,8 @@ fn run(context: &Context, rng: &mut Rng) -> Run {
         30..48 if context.old.is_some() && !context.is_calm => Role::OldWriter,
         _ => Role::Writer,
     };
-    options.extend((role == Role::Reader).then(|| "--shared".into()));
+    // A reader can have no note, and is known by its pid.
+    options.push(if role == Role::Reader { "--shared".into() } else { format!("--note={number}") });
     let waits = rng.chance(70).then(|| format!("--wait={}ms", rng.number(50..4000)));
     // A run at the end of its wait takes a free lock out of turn, and would hide a line that is stuck.
     let waits = if context.is_calm { Some("--wait=12s".into()) } else { waits };
@@ -113,7 +114,7 @@ fn run(context: &Context, rng: &mut Rng) -> Run {
 
     let old = context.old.as_ref().filter(|_| role == Role::OldWriter);
     let mut command = Command::new(old.unwrap_or(&context.program));
-    command.args(&options).args(["-v", "--key", KEY, "--note", &number.to_string(), "--"]);
+    command.args(&options).args(["-v", "--key", KEY, "--"]);
     command.args([&current_exe(), JOB, &number.to_string(), &length.to_string()]);
     command.env_clear().env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null());
     command.stdout(context.log.try_clone().expect("a second handle"));

@@ -16,7 +16,7 @@
 //! - In a calm round, no living waiter stays behind a free lock for longer than docs/guarantees.md says.
 //! - No node holds the lock when all runs have ended. It may remain until it expires if its run was killed
 //!   or could not reach the node to release it. These cases are counted.
-//! - Every run ends.
+//! - Every run ends, and none is refused for its options.
 //!
 //! An overlap that a machine stall can explain is counted, but is not a violation.
 //!

@@ -131,6 +131,14 @@ impl Verdict {
     fn runs_end(&mut self, runs: &[Run]) {
         for run in runs {
             match run.status {
+                // Such a run has tested nothing.
+                Some(status) if matches!(status.code(), Some(64 | 70 | 78)) => {
+                    self.add_violation(
+                        run.from,
+                        run.until,
+                        format!("run {} ended with {status}", run.number),
+                    );
+                }
                 Some(status) => self.count(format!("runs with {status}"), 1),
                 None => self.add_violation(run.from, run.until, format!("run {} did not end", run.number)),
             }
