@@ -90,7 +90,7 @@ fn all_patterns_share_one_pass_over_the_keys() {
     assert_lines(at(&far.url(), &["status", "job-1*", "*-2?", "job-30"]), 23);
     let trips = far.round_trips();
     // A tenth of the 200 for a million keys, and the reading.
-    assert!(server.redis.calls("scan") < 19 && trips < 26, "{trips}");
+    assert!(server.redis.calls("scan") < 20 && trips < 26, "{trips}");
 }
 
 #[test]

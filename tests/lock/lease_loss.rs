@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS, holding, sh};
 use crate::support::lease::end_of_lease;
 use crate::support::wait::{SOON, stays};
@@ -217,6 +218,9 @@ fn after_a_redis_restart_the_old_holder_exits_79_and_spares_the_new_one() {
 /// The release tries for two seconds to reach Redis.
 #[test]
 fn the_release_detects_the_loss_if_redis_restarts_just_after_the_job_exits() {
+    if !Flavour::Redis6_0.needed_to("restart within half a second") {
+        return;
+    }
     for url_of in TRANSPORTS {
         // On a stalled machine Redis may restart too late. Such a trial proves nothing and is repeated.
         let outcome = (0..10).find_map(|_| restart_after_job_exit(url_of));

@@ -46,6 +46,9 @@ fn ten_waiters_are_served_in_order_by_three_nodes() {
 
 #[test]
 fn ten_waiters_are_served_in_order_by_a_cluster() {
+    if !Flavour::Redis6_0.needed_to("form a cluster by itself") {
+        return;
+    }
     let cluster = Cluster::start(0);
     assert_ten_are_served_in_order(&Waiters::at(cluster.url(0), &cluster.servers), &[]);
 }
@@ -98,6 +101,9 @@ fn waiters_take_their_old_places_when_the_line_is_deleted() {
 
 #[test]
 fn waiters_take_their_old_places_after_a_failover() {
+    if !Flavour::Redis6_0.needed_to("be watched by Sentinels that the tests start") {
+        return;
+    }
     let group = SentinelGroup::start(1, None, None);
     let (before, after) =
         (Waiters::at(group.urls(), &group.servers[..1]), Waiters::at(group.urls(), &group.servers[1..]));

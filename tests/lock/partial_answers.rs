@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal::SIGTERM;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, SLEEPS, holding};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Outcome, Proxy, Run, Running, Server, wait_until};
@@ -148,6 +149,9 @@ fn acquire_names_the_token_of_an_attempt_whose_reply_was_lost() {
 
 #[test]
 fn a_refusal_is_reported_and_not_the_wait_that_followed_it() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
     let server = Server::start();
     let _holder = holding(&server, &["--ttl", "10m"]);
     server.redis.send(&["SET", "b", "another tool's", "PX", "600000"]);

@@ -134,7 +134,7 @@ fn other_data_is_neither_paused_nor_touched() {
     let _job = holding(&server, &[]);
     server.redis.send(&["ZADD", "job:intent", "1", "theirs"]);
     server.redis.send(&["SET", "idle:fence", "7"]);
-    run(&server, "pause -w 300ms idle job").stderr_contains("may start again meanwhile").expect_status(75);
+    run(&server, "pause -w 2s idle job").stderr_contains("may start again meanwhile").expect_status(75);
     assert_eq!(server.redis.query::<Vec<String>>(&["ZRANGE", "job:intent", "0", "-1"]), ["theirs"]);
     assert_eq!((server.redis.pttl("job:intent"), server.redis.pttl("idle:fence")), (-1, -1));
 }

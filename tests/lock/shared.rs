@@ -6,6 +6,7 @@ use nix::sys::signal::Signal::{SIGKILL, SIGSTOP, SIGTERM};
 
 use super::waiters::{Waiters, all_succeed, end};
 use crate::support::cluster::Cluster;
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS};
 use crate::support::lease::assert_dead_before;
 use crate::support::wait::{SOON, stays};
@@ -54,6 +55,9 @@ fn readers_share_the_lock_on_three_nodes() {
 
 #[test]
 fn readers_share_the_lock_in_a_cluster() {
+    if !Flavour::Redis6_0.needed_to("form a cluster by itself") {
+        return;
+    }
     let cluster = Cluster::start(0);
     assert_readers_share_and_a_writer_is_alone(&Waiters::at(cluster.url(0), &cluster.servers));
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 
 use crate::job::time_limit::WITH_DAEMONS;
+use crate::support::flavour::Flavour;
 use crate::support::job_dir::guard_of;
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS, holding, sh};
 use crate::support::lease::assert_held_until_dead;
@@ -220,6 +221,9 @@ fn a_job_with_a_long_lease_hears_it_within_five_seconds() {
 
 #[test]
 fn without_tracking_force_is_heard_at_the_next_renewal() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
     let server = Server::start();
     server.redis.send(&["ACL", "SETUSER", "default", "-client"]);
     let mut run = stubborn(&server, &["--ttl", "2s", "--kill-after", "0"]);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal::SIGTERM;
 use serde_json::Value;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, SLEEPS, holding, sh};
 use crate::support::past::pass;
 use crate::support::wait::{SOON, stays};
@@ -239,6 +240,9 @@ fn on_several_nodes_an_end_on_any_node_wins() {
 
 #[test]
 fn a_user_who_may_not_read_the_history_gets_the_last_end_and_a_warning() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
     let server = Server::start();
     sh(&server, &[], "true").finish().expect_status(0);
     host_dies(&server, &[]);

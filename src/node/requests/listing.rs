@@ -14,7 +14,7 @@ const TELLING: [SideKey; 4] = [SideKey::Last, SideKey::Tick, SideKey::Runs, Side
 const SUFFIXES: &[u8] = b":[ltrf][aiue][scn][tksc]*";
 
 /// How many keys one SCAN looks at: a million take fewer than 200 calls, of a few milliseconds each.
-pub const SCAN_PAGE: usize = 6000;
+pub const SCAN_PAGE: usize = 5500;
 
 /// How many plain commands go out in one round trip.
 const SMALL_BATCH: usize = 15_000;
