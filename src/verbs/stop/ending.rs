@@ -1,7 +1,6 @@
 //! What became of a job whose token has left the lock. Only its record shows that it has ended.
 
-use super::Stop;
-use super::target::Target;
+use super::{Stop, Target};
 use crate::exit_status::ExitStatus;
 use crate::lease::{Occupant, RunEnd, SideKey};
 use crate::messages::{held_by, how_it_ended};

@@ -15,14 +15,13 @@ use crate::config;
 use crate::duration::show;
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Backoff, Key, SideKey};
+use crate::lease::{Backoff, Holder, Key, SideKey, Token};
 use crate::lock::{Asked, ask_to_stop, inspect, retrying};
 use crate::messages::{argument, hint};
 use crate::node::{Fault, KeyState, StopKind, pause};
 use crate::stderr::say;
 use anyhow::Result;
 use std::time::Duration;
-use target::Target;
 
 /// After this time, say what else may end the job.
 const SLOW: Duration = Duration::from_secs(10);
@@ -41,6 +40,31 @@ struct Stop<'a> {
     began: BootTime,
     /// The end of `--wait`.
     limit: BootTime,
+}
+
+/// The run that holds a lock, its readers, or the runs that have joined a lock of `acquire`.
+struct Target {
+    key: Key,
+    /// The lock's first token, and who has taken the lock with it.
+    token: Token,
+    holder: Holder,
+    /// For a lock of `acquire` or of readers: the tokens of the runs.
+    joined: Vec<Token>,
+    was_asked: bool,
+    /// When Redis last said that it still runs.
+    answered: BootTime,
+}
+
+impl Target {
+    fn describe(&self) -> String {
+        match self.joined.len() {
+            0 => self.holder.describe(),
+            1 if self.holder.is_readers() => "the run with --shared".to_owned(),
+            count if self.holder.is_readers() => format!("the {count} runs with --shared"),
+            1 => format!("the run under the token of {}", self.holder.describe()),
+            count => format!("the {count} runs under the token of {}", self.holder.describe()),
+        }
+    }
 }
 
 pub(super) fn stop(args: &StopArgs) -> Result<Ending> {

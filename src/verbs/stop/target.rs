@@ -1,9 +1,9 @@
 //! Whom `stop` asks to end.
 
-use super::Stop;
+use super::{Stop, Target};
 use crate::clock::BootTime;
 use crate::exit_status::ExitStatus;
-use crate::lease::{Holder, Key, Occupant, SideKey, Token, holders_token};
+use crate::lease::{Key, Occupant, SideKey, holders_token};
 use crate::lock::{joined_runs, retrying};
 use crate::messages::{self, argument, hint};
 use crate::node::{Fault, KeyState};
@@ -11,31 +11,6 @@ use crate::stderr::say;
 use crate::verbs::client::Client;
 use crate::verbs::slots::with_all_slots;
 use std::collections::BTreeSet;
-
-/// The run that holds a lock, its readers, or the runs that have joined a lock of `acquire`.
-pub(super) struct Target {
-    pub(super) key: Key,
-    /// The lock's first token, and who has taken the lock with it.
-    pub(super) token: Token,
-    pub(super) holder: Holder,
-    /// For a lock of `acquire` or of readers: the tokens of the runs.
-    pub(super) joined: Vec<Token>,
-    pub(super) was_asked: bool,
-    /// When Redis last said that it still runs.
-    pub(super) answered: BootTime,
-}
-
-impl Target {
-    pub(super) fn describe(&self) -> String {
-        match self.joined.len() {
-            0 => self.holder.describe(),
-            1 if self.holder.is_readers() => "the run with --shared".to_owned(),
-            count if self.holder.is_readers() => format!("the {count} runs with --shared"),
-            1 => format!("the run under the token of {}", self.holder.describe()),
-            count => format!("the {count} runs under the token of {}", self.holder.describe()),
-        }
-    }
-}
 
 impl Stop<'_> {
     /// Returns the jobs to end, and a status for each lock that has none, after saying why.
