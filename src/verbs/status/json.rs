@@ -87,7 +87,8 @@ fn slot(state: &State, problems: &[String]) -> Result<String> {
     line(&Slot {
         key: &String::from_utf8_lossy(state.key.as_bytes()),
         state: standing,
-        holder: state.holder().cloned().map(Holder::in_whole_seconds),
+        // `paused` says it.
+        holder: state.holder().cloned().map(|holder| Holder { pause: false, ..holder.in_whole_seconds() }),
         held_for_ms: state.held_for().map(millis),
         expires_in_ms: (!state.is_free()).then(|| state.found.busy.expires_in.map(millis).into()),
         r#type,
