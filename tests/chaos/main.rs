@@ -16,7 +16,7 @@
 //! - In a calm round, no living waiter stays behind a free lock for longer than docs/guarantees.md says.
 //! - No node holds the lock when all runs have ended. It may remain until it expires if its run was killed
 //!   or could not reach the node to release it. These cases are counted.
-//! - Every run ends, and none is refused for its options.
+//! - Every run ends, and none is refused for its options or for what it finds at the key.
 //!
 //! An overlap that a machine stall can explain is counted, but is not a violation.
 //!
@@ -51,7 +51,7 @@
 //! sed -i 's/Uuid::new_v4()/Uuid::from_u128(std::process::id().into())/' src/lease/token.rs
 //! # Or: a writer that takes a lock which readers hold. Overlaps, in any round.
 //! sed -i "s/kind == 'none' or reader and is_shared/kind == 'none' or is_shared/" src/node/scripts/acquire.lua
-//! sed -i "s/'NX', //" src/node/scripts/take.lua
+//! sed -i "/^redis.call('ZREM'/d" src/node/scripts/take.lua
 //! # Or: dead waiters that keep their place. Waiters left behind, with FAULT=lost-line and N=1000.
 //! sed -i 's/return (due <= now or due > now + LINE_LIFE)/return false/' src/node/scripts/line.lua
 //! CARGO_TARGET_DIR=/tmp/planted-target cargo build

@@ -132,7 +132,7 @@ impl Verdict {
         for run in runs {
             match run.status {
                 // Such a run has tested nothing.
-                Some(status) if matches!(status.code(), Some(64 | 70 | 78)) => {
+                Some(status) if matches!(status.code(), Some(64 | 70 | 76 | 78)) => {
                     self.add_violation(
                         run.from,
                         run.until,
