@@ -138,14 +138,13 @@ fn merged(found: &[KeyState], nodes: usize) -> KeyState {
         busy = one.busy.clone();
     }
     KeyState {
-        busy,
+        busy: Busy { readers: readers(found, nodes), ..busy },
         // The node with the newest record may have been down during the last success, and 4edfb1e omits it.
         last: last.map(|last| Record { succeeded: history.last_success(), ..last.clone() }),
         tick: ticks.max_by_key(|tick_record| tick_record.tick.requested_at).cloned(),
         newest: found.iter().filter_map(|one| one.newest.clone()).max_by_key(|newest| newest.number),
         was_taken: found.iter().any(|one| one.was_taken),
         waiting: waiting(found),
-        readers: readers(found, nodes),
         refused: Vec::new(),
         history,
     }
@@ -164,9 +163,9 @@ fn waiting(found: &[KeyState]) -> Option<Vec<InLine>> {
 /// The readers whose share a majority of the `nodes` may have.
 fn readers(found: &[KeyState], nodes: usize) -> Vec<Reader> {
     let mut readers: Vec<Reader> = Vec::new();
-    for reader in found.iter().flat_map(|one| &one.readers) {
+    for reader in found.iter().flat_map(|one| &one.busy.readers) {
         let is_among = |others: &[Reader]| others.iter().any(|other| other.token == reader.token);
-        let lacking = found.iter().filter(|one| !is_among(&one.readers)).count();
+        let lacking = found.iter().filter(|one| !is_among(&one.busy.readers)).count();
         if nodes - lacking >= Votes::majority(nodes) && !is_among(&readers) {
             readers.push(reader.clone());
         }

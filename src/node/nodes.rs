@@ -160,6 +160,11 @@ impl Nodes {
         self.nodes.iter_mut().for_each(|node| node.names.reader = Some(reader.to_owned()));
     }
 
+    /// Whether a request to the node at `index` has been without an answer for this `time`.
+    pub fn is_silent_for(&self, index: usize, time: Duration) -> bool {
+        self.nodes[index].connection.is_silent_for(time)
+    }
+
     pub fn is_reader(&self) -> bool {
         self.nodes.iter().any(|node| node.names.reader.is_some())
     }

@@ -293,7 +293,7 @@ fn in_background() -> bool {
 /// Returns the holder's pid if the holder started this run, in which case waiting would deadlock. Normally the two
 /// share the lock, but not if a program between them (`sudo`, `env -i`) has cleared the environment.
 fn outer_holder(options: &LockOptions, busy: &Busy) -> Option<u32> {
-    let holder = busy.occupant.holder()?;
-    (holder.host() == options.holder.host() && was_started_by(holder.pid, options.key().as_bytes()))
-        .then_some(holder.pid)
+    let holders = busy.occupant.holder().into_iter().chain(busy.readers.iter().map(|reader| &reader.holder));
+    let mut pids = holders.filter(|holder| holder.host() == options.holder.host()).map(|holder| holder.pid);
+    pids.find(|pid| was_started_by(*pid, options.key().as_bytes()))
 }

@@ -110,10 +110,10 @@ fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
     let job = dir.path().join("backup");
     write_executable(&job, &format!("#!/bin/sh\necho ran >>jobs\n{}\n", gate.wait()), 0o755);
     dir.script("settings", &settings.replace("SHARED", &shared.url()));
-    let line = crontab_line(&job);
+    let (line, zone) = (crontab_line(&job), crate::support::jobs::zone_at_three());
     let cron = || {
         let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_CONFIG", dir.path().join("settings"));
-        run.in_dir(dir.path()).spawn()
+        run.env("TZ", &zone).in_dir(dir.path()).spawn()
     };
     let jobs = || fs::read_to_string(dir.path().join("jobs")).unwrap_or_default().lines().count();
     host::on_another_host(|| {

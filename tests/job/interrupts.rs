@@ -38,7 +38,7 @@ fn a_signal_ends_the_wait_at_once_and_leaves_no_process_or_key() {
         assert_eq!(server.redis.get(KEY), value);
     }
     let keys: Vec<String> = server.redis.query(&["KEYS", "*"]);
-    let belongs_to_holder = |key: &String| key == KEY || key == "job:fence";
+    let belongs_to_holder = |key: &String| [KEY, "job:fence", "job:runs"].contains(&key.as_str());
     assert!(keys.iter().all(belongs_to_holder), "{keys:?}");
 }
 

@@ -10,7 +10,7 @@ use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, SLEEPS};
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Running, Server, wait_until};
+use crate::support::{Mode, Proxy, Running, Server, wait_until};
 
 const TEN: &str = "1 2 3 4 5 6 7 8 9 10";
 
@@ -42,6 +42,19 @@ fn ten_waiters_are_served_in_order_by_three_nodes() {
     let servers = [Server::start(), Server::start(), Server::start()];
     let urls = servers.each_ref().map(Server::url).join(" ");
     assert_ten_are_served_in_order(&Waiters::at(urls, &servers), &[]);
+}
+
+#[test]
+fn a_winner_also_leaves_the_line_of_a_node_that_answers_later_than_the_others() {
+    let servers = [Server::start(), Server::start(), Server::start()];
+    let slow = Proxy::on_socket(&servers[2]);
+    let waiters = Waiters::at(format!("{} {} {}", servers[0].url(), servers[1].url(), slow.url()), &servers);
+    let holder = waiters.holding(&[]);
+    let _winner = waiters.wait("winner", &[], SLEEPS);
+    wait_until("it stands in all lines", SOON, || waiters.entries().len() == 3);
+    slow.set(Mode::Delay(Duration::from_millis(50)));
+    waiters.hand_over(holder, "winner", SOON);
+    wait_until("it has left all lines", Duration::from_secs(5), || waiters.entries().is_empty());
 }
 
 #[test]

@@ -154,13 +154,14 @@ fn all_recorded_or_given_slots_are_paused() {
 #[test]
 fn a_lock_of_a_run_around_it_is_left_out_and_readers_are_waited_for() {
     let server = Server::start();
-    for mode in ["-x", "-s"] {
-        let outcome = run(&server, &format!("{mode} -k migrate redlock-run pause -w 5s migrate idle"));
-        outcome
-            .stderr_contains("lock 'migrate' is not paused")
-            .stderr_contains("job 'job' is paused")
-            .expect_status(0);
-    }
+    let inside = |mode| run(&server, &format!("{mode} -k migrate redlock-run pause -w 5s migrate idle"));
+    // Other readers could run and start.
+    inside("-s").stderr_contains("so it cannot be paused").expect_status(78);
+    assert!(!server.redis.exists("idle"));
+    inside("-x")
+        .stderr_contains("lock 'migrate' is not paused")
+        .stderr_contains("job 'idle' is paused")
+        .expect_status(0);
     let reader = holding(&server, &["-s"]);
     let mut pause = Run::on(&server, ["pause", KEY]).spawn();
     pause.wait_for_stderr("waiting for job");

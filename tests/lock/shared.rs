@@ -209,12 +209,34 @@ fn a_writer_inside_a_reader_is_refused() {
 }
 
 #[test]
+fn a_writer_inside_a_reader_does_not_wait_for_it_when_the_environment_was_cleared() {
+    let server = Server::start();
+    let waiters = Waiters::on(&server);
+    let _other = waiters.holding(SHARED);
+    let outcome =
+        waiters.run(SHARED, "env -u REDLOCK_RUN_HELD redlock-run -w 10s -k job -- echo ran").finish();
+    outcome.stderr_contains("which started this command").expect_status(78);
+}
+
+#[test]
+fn a_request_to_stop_that_one_node_has_kept_ends_no_later_reader() {
+    let servers = [Server::start(), Server::start(), Server::start()];
+    let waiters = Waiters::at(servers.each_ref().map(Server::url).join(" "), &servers);
+    let on_one = Waiters::on(&servers[0]);
+    let earlier = on_one.holding(&["-s", "--ttl", "10m"]);
+    earlier.lose_host();
+    let value = servers[0].redis.get(KEY).expect("a shared lock").replace('}', r#","stop":true}"#);
+    servers[0].redis.send(&["SET", KEY, &value, "PX", "600000"]);
+    waiters.run(BRIEFLY, "sleep 2.5; echo done").finish().stdout("done\n").expect_status(0);
+}
+
+#[test]
 fn stop_ends_all_readers_and_spares_those_that_come_later() {
     let server = Server::start();
     let (waiters, gate) = (Waiters::on(&server), Gate::new(&server));
     // While it ends, this job starts a reader of its own.
     let inner = "redlock-run -s -k job -- printf 'inner ' >>served";
-    let script = format!("trap \"{}; {inner}; exit\" TERM; echo $$; sleep 600 & wait", gate.wait());
+    let script = format!("trap \"{}; {inner}; exit 0\" TERM; echo $$; sleep 600 & wait", gate.wait());
     let mut slow = waiters.run(&["-s", "--ttl", "6s", "--kill-after", "1m"], &script).spawn();
     slow.job();
     let mut quick = waiters.holding(BRIEFLY);

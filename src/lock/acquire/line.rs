@@ -10,13 +10,16 @@ use crate::lock::options::LockOptions;
 use crate::node::{Answer, Answers, Busy, Grant, Leave, Never, Nodes, Place, Rank, Turn, Watcher, ring};
 use std::time::Duration;
 
+/// A node that is merely slower than the others answers within this time.
+const HUNG_AFTER: Duration = Duration::from_millis(250);
+
 pub(super) struct Line {
     ticket: Option<Ticket>,
     /// An attempt may have written our entry since we last left.
     stands: bool,
     /// The worst place that a node has reported.
     pub(super) place: Place,
-    /// For each node, whether it answered our last attempt. A request to a hung node would only stand before our release.
+    /// For each node, whether it has answered our last attempt, or soon will. A request to a hung node would only stand before our release.
     answering: Vec<bool>,
 }
 
@@ -45,7 +48,10 @@ impl Line {
 
     /// Learns our place from the answers to an attempt at the first slot, and rings those whom it has called.
     pub(super) fn hear(&mut self, nodes: &mut Nodes, key: &Key, turn: &Turn, answers: &Answers<Grant>) {
-        self.answering = answers.iter().map(|answer| matches!(answer, Some(Ok(_)))).collect();
+        let is_answering = |(index, answer): (usize, &Option<Result<_, _>>)| {
+            answer.as_ref().map_or_else(|| !nodes.is_silent_for(index, HUNG_AFTER), Result::is_ok)
+        };
+        self.answering = answers.iter().enumerate().map(is_answering).collect();
         let places = || refusals(answers).map(|(busy, _)| &busy.place);
         let mut called: Vec<_> = places().flat_map(|place| place.ring.iter().copied()).collect();
         called.sort_unstable();

@@ -229,6 +229,11 @@ impl Connection {
         self.outgoing = None;
     }
 
+    /// Whether a request has been without an answer for this `time`.
+    pub(super) fn is_silent_for(&self, time: Duration) -> bool {
+        matches!(&self.state, State::Session(session) if session.is_silent_for(time))
+    }
+
     /// Whether closing now could lose a release. Over TLS or a unix socket, a server that cannot send a reply discards
     /// the requests queued next, including our release.
     pub(super) fn must_linger(&self) -> bool {

@@ -7,6 +7,7 @@ use crate::node::fault::{Denied, Fault};
 use crate::node::replicas::{Acks, Link};
 use redis::{Cmd, Value};
 use std::collections::VecDeque;
+use std::time::Duration;
 
 pub(in crate::node) struct RawAnswer {
     pub(in crate::node) round: u32,
@@ -126,6 +127,11 @@ impl Session {
     /// reads only the first 16 KiB (three scripts) of our unanswered requests, so the release must be among them.
     pub(super) fn has_backlog(&self) -> bool {
         self.pending.iter().filter(|pending| matches!(pending, Pending::Request { .. })).count() > 1
+    }
+
+    /// Whether a request has been without an answer for this `time`.
+    pub(super) fn is_silent_for(&self, time: Duration) -> bool {
+        self.pending.iter().any(|pending| matches!(pending, Pending::Request { sent_at, .. } if *sent_at + time < BootTime::now()))
     }
 
     /// Whether Redis may have executed a request whose reply or replica confirmation is still pending.

@@ -79,8 +79,16 @@ impl Request for Acquire<'_> {
             }
             (
                 b"busy",
-                [kind, Value::Int(pttl), Value::BulkString(value), Value::Int(wakes), Value::Int(now), place],
-            ) => match Busy::read(kind, *pttl, value)? {
+                [
+                    kind,
+                    Value::Int(pttl),
+                    Value::BulkString(value),
+                    Value::Int(wakes),
+                    Value::Int(now),
+                    place,
+                    shares,
+                ],
+            ) => match Busy::read(kind, *pttl, value)?.shared_by(shares)? {
                 Busy { occupant: Occupant::Data(kind), .. } => Err(Fault::not_a_lock(self.key, &kind)),
                 busy => {
                     Ok(Grant::Busy(Busy { wakes: *wakes == 1, place: Place::read(place, *now)?, ..busy }))

@@ -21,6 +21,8 @@ pub struct Busy {
     pub wakes: bool,
     /// Where the attempt that was refused stands in line. The key may be absent while it is another's turn.
     pub place: Place,
+    /// Those whose share has not lapsed.
+    pub readers: Vec<Reader>,
 }
 
 impl Busy {
@@ -31,6 +33,7 @@ impl Busy {
         expires_in: None,
         wakes: false,
         place: Place::NO_LINE,
+        readers: Vec::new(),
     };
 
     /// Whether `other`, from another node, shows the same lock. The values of our own may differ in more than that: a
@@ -49,6 +52,11 @@ impl Busy {
         let expires_in = left(pttl);
         let occupant = Occupant::new(&text(kind)?, value, expires_in);
         Ok(Self { occupant, value: value.to_vec(), expires_in, ..Self::NOBODY })
+    }
+
+    /// Adds the readers, from the tokens of a shared lock.
+    pub(super) fn shared_by(self, shares: &Value) -> Result<Self, Fault> {
+        Ok(Self { readers: Reader::living(&text(shares)?, self.expires_in), ..self })
     }
 }
 
@@ -82,13 +90,12 @@ impl Request for Inspect<'_> {
         else {
             return Err(Fault::unexpected());
         };
-        let busy = Busy::read(kind, *pttl, value)?;
+        let busy = Busy::read(kind, *pttl, value)?.shared_by(shares)?;
         let last = serde_json::from_str(&text(last)?).ok();
         let entries =
             |entries: &[Value]| entries.iter().filter_map(|it| InLine::parse(&text(it).ok()?)).collect();
         Ok(KeyState {
             waiting: line.as_sequence().map(entries),
-            readers: Reader::living(&text(shares)?, busy.expires_in),
             history: History::read(&text(runs)?, busy.occupant.holder(), last.as_ref()),
             busy,
             last,
@@ -120,8 +127,6 @@ pub struct KeyState {
     pub was_taken: bool,
     /// Who stands in line, the first first. `None`: that was not asked, or this user may not see it.
     pub waiting: Option<Vec<InLine>>,
-    /// Who shares it with `--shared`.
-    pub readers: Vec<Reader>,
     /// The side keys that this user may not read, and why.
     pub refused: Vec<(SideKey, Fault)>,
 }

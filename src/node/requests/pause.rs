@@ -6,7 +6,7 @@ use super::{Request, TO_HOLD, text, worded};
 use crate::duration::millis;
 use crate::lease::{InLine, Key, LockValue, Occupant, OuterRuns, SideKey, Token};
 use crate::node::connection::Effect;
-use crate::node::fault::Fault;
+use crate::node::fault::{Fault, FaultKind};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
@@ -53,6 +53,10 @@ impl Request for Pause<'_> {
                 }
             }
             (b"outer", []) => Ok(Paused::Outer),
+            (b"inside a reader", []) => {
+                let text = format!("a run around this one shares lock {}, so it cannot be paused", self.key);
+                Err(Fault::new(FaultKind::Misconfigured, text).with_hint("leave --shared out there"))
+            }
             _ => Err(Fault::unexpected()),
         }
     }

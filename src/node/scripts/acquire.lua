@@ -1,7 +1,7 @@
 -- Takes the lock if it is free and our turn, or joins an outer run that holds it. take.lua or take_share.lua ends it.
 -- Replies, besides those of conditions.lua and of the last part:
 -- {'joined', token of the outer run}
--- {'busy', type of the key, PTTL, shown(), 1 if a release can wake us, the time in µs or 0, our place}
+-- {'busy', type of the key, PTTL, shown(), 1 if a release can wake us, the time in µs or 0, our place, the readers' shares}
 -- {'free'}: the request was only to join
 -- {'nested'}: an outer run holds the lock, and ours could not record its tick
 -- {'inside a reader'}: an outer run has a share of the lock, and ours wants all of it
@@ -29,7 +29,8 @@ if not (is_inside and #seen < 65000) then
   local is_behind, place = stand(turn)
   if is_behind or not is_open then
     local has_clock, _, micros = pcall(clock)
-    return write_error() or {'busy', kind, redis.call('PTTL', K), shown(), wake_ups() and 1 or 0, has_clock and micros or 0, place}
+    return write_error() or {'busy', kind, redis.call('PTTL', K), shown(), wake_ups() and 1 or 0, has_clock and micros or 0, place,
+      is_shared and tokens or ''}
   end
   if value == '' then return write_error() or {'free'} end
 end

@@ -5,6 +5,7 @@
 -- {'paused', PTTL}
 -- {'busy', type of the key, PTTL, shown(), 1 if we have the front of the line}
 -- {'outer'}: a run around us holds the lock
+-- {'inside a reader'}: a run around us has a share, which neither keeps other readers out nor ends while we wait
 local length, meanwhile, is_last, value, who = tonumber(ARGV[2]), tonumber(ARGV[3]), ARGV[4] == 'last', ARGV[5], ARGV[6]
 -- In ms: when our entry lapses, and how long the line outlives it.
 local DUE, LINE_LIFE = 5000, 10000
@@ -24,7 +25,8 @@ end
 local error = write_error()
 if error then return error end
 for one in outer_tokens:gmatch('%S+') do
-  if find(one) or tokens:find(' ' .. one .. ':', 1, true) then return {'outer'} end
+  if find(one) then return {'outer'} end
+  if tokens:find(' ' .. one .. ':', 1, true) then return {'inside a reader'} end
 end
 if kind ~= 'none' and not is_pause then
   return {'busy', kind, redis.call('PTTL', K), shown(), at.i and pcall(stand_in_front) and 1 or 0}

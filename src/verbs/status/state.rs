@@ -75,7 +75,7 @@ impl State {
     }
 
     pub(super) fn readers(&self) -> &[Reader] {
-        if self.is_shared() { &self.found.readers } else { &[] }
+        if self.is_shared() { &self.found.busy.readers } else { &[] }
     }
 
     /// `None` if the user may not see the line.
