@@ -1,5 +1,6 @@
 //! Taking the lock, waiting for it where the caller allows.
 
+mod failed;
 mod line;
 pub(super) mod repair;
 mod slots;
@@ -10,11 +11,8 @@ use super::options::{Held, LockOptions, NotAcquired, Progress, WaitLimit};
 use super::retry::SHORTEST_TRY;
 use super::round::{is_decided, votes};
 use crate::clock::{BootTime, since_start};
-use crate::lease::{Backoff, Key, LockValue, Newest, SideKey, Token, up_to};
-use crate::node::{
-    Acquire, Busy, Denied, Fault, FaultKind, Interrupt, Interrupted, Never, Nodes, Rank, Release, Repair,
-    Round, Turn, pause, side_key_in_cluster,
-};
+use crate::lease::{Backoff, Key, LockValue, Newest, Token};
+use crate::node::{Acquire, Fault, Interrupt, Interrupted, Nodes, Release, Repair, Round, Turn, pause};
 use line::Line;
 use repair::repair;
 use slots::SlotSearch;
@@ -31,13 +29,6 @@ const TICK_ANSWER: Duration = Duration::from_secs(300);
 
 /// Timeout of the clean-up after giving up. Requests sent by then reach Redis even if we do not wait for the reply.
 const CLEANUP_TIMEOUT: Duration = Duration::from_millis(250);
-
-/// After a split vote, each run retries after a random delay of up to `SPLIT_DELAY` + 3 round trips. The range
-/// starts at zero so that the first run can get all nodes before the next one retries.
-const SPLIT_DELAY: Duration = Duration::from_millis(10);
-
-/// How long a non-blocking run (`-n`) retries after its first split vote.
-const SPLIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After a failed attempt, how long to wait for the remaining replies: this, or twice the time the attempt has taken if
 /// that is longer.
@@ -265,124 +256,6 @@ impl<'a> Acquisition<'a> {
         let request = request(self.options, self.search.slot(), &self.value, self.may_take, &self.turn);
         self.round = self.nodes.begin(request, self.answer_due());
         self.may_hold = true;
-    }
-
-    fn after_busy(
-        &mut self,
-        busy: Busy,
-        index: usize,
-        interrupt: &mut dyn Interrupt,
-        report: &mut dyn FnMut(Progress<'_>) -> bool,
-    ) -> Result<(), NotAcquired> {
-        self.waiter.has_asked();
-        self.outage.reset();
-        self.undo(self.started, interrupt)?;
-        // A newcomer tries no other slot while anybody waits.
-        let is_outside = self.line.place.rank == Rank::Outside && self.turn != Turn::Last;
-        let reserved = if is_outside { usize::MAX } else { self.line.place.reserved };
-        let Some(busy) = self.search.was_busy(busy, reserved) else {
-            return Ok(self.search.narrow(self.nodes, &self.options.slots, interrupt)?);
-        };
-        let (busy, over) = (Busy { place: self.line.place.clone(), ..busy }, self.turn == Turn::Last);
-        self.search = SlotSearch::new(self.options.slots.len(), 0, None);
-        if !over && self.line.must_enter(self.nodes) {
-            self.last_seen = Some(NotAcquired::Busy(busy.into()));
-            return Ok(());
-        }
-        if over || !report(Progress::Busy(&busy)) {
-            return Err(NotAcquired::Busy(busy.into()));
-        }
-        self.last_seen = Some(NotAcquired::Busy(busy.clone().into()));
-        let polled = self.waiter.polls;
-        let (slots, behind) = (&self.options.slots, (&busy, index));
-        let freed = self.waiter.wait(self.nodes, slots, self.line.ticket(), behind, self.limit, interrupt)?;
-        self.search = SlotSearch::new(slots.len(), 0, freed);
-        if std::mem::take(&mut self.waiter.has_no_bell) {
-            self.line.step_out(self.nodes, self.options.key());
-            self.line.do_without(self.nodes);
-        }
-        if self.waiter.polls && !polled && !self.waiter.has_no_blpop {
-            let in_cluster =
-                self.nodes.are_clusters().then(|| side_key_in_cluster(self.options.key(), SideKey::Wake));
-            report(Progress::CannotBeWoken(
-                &in_cluster.unwrap_or_else(|| self.options.key().side_key(SideKey::Wake)),
-            ));
-        }
-        Ok(())
-    }
-
-    /// No run has a majority: each asks again after a random time, and the first gets the lock.
-    fn after_split(
-        &mut self,
-        holder: Option<Busy>,
-        interrupt: &mut dyn Interrupt,
-    ) -> Result<(), NotAcquired> {
-        let now = BootTime::now();
-        if self.options.wait_limit == WaitLimit::Once {
-            self.limit = self.limit.min(now + SPLIT_TIMEOUT);
-        }
-        if now >= self.limit {
-            let disagree = || Fault::split(&self.nodes.describe(), self.options.key());
-            return Err(holder
-                .map(Box::new)
-                .map_or_else(|| NotAcquired::Fault(disagree()), NotAcquired::Busy));
-        }
-        // Capped, because the attempt may have waited for a hung node.
-        let longest = (SPLIT_DELAY + 3 * now.after(self.sent_at)).min(SPLIT_TIMEOUT / 4);
-        let until = self.limit.min(now + up_to(longest));
-        self.undo(until, interrupt)?;
-        Ok(pause(until, interrupt)?)
-    }
-
-    fn after_fault(
-        &mut self,
-        fault: Fault,
-        interrupt: &mut dyn Interrupt,
-        report: &mut dyn FnMut(Progress<'_>) -> bool,
-    ) -> Result<(), NotAcquired> {
-        if fault.kind == FaultKind::Denied(Denied::Key) {
-            self.undo(self.started, interrupt)?;
-            let left_out = self.nodes.leave_out_refused(self.key(), interrupt)?;
-            let needed = self.options.condition.is_some_and(|it| !self.nodes.may_use(it.side_key()));
-            return left_out.and(if needed { Err(fault) } else { Ok(()) }).map_err(NotAcquired::Fault);
-        }
-        let over = self.options.wait_limit == WaitLimit::Once || BootTime::now() >= self.retry_deadline();
-        if over || !fault.kind.is_temporary() || !report(Progress::Unavailable(&fault)) {
-            // The last attempt may have timed out only because the wait limit was near, so report the previous result.
-            let seen = self.last_seen.take().filter(|_| fault.kind == FaultKind::NoAnswer);
-            return Err(seen.unwrap_or(NotAcquired::Fault(fault)));
-        }
-        self.last_seen = Some(NotAcquired::Fault(fault));
-        // Otherwise a waiter that reaches one node of three would block that node for good.
-        self.line.step_out(self.nodes, self.options.key());
-        let until = self.retry_deadline().min(BootTime::now() + self.outage.pause());
-        self.undo(until, interrupt)?;
-        Ok(pause(until, interrupt)?)
-    }
-
-    /// Releases the lock if the current attempt may have set it, and waits for replies until `until`. Later requests
-    /// are queued after this release.
-    fn undo(&mut self, until: BootTime, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
-        if !std::mem::take(&mut self.may_hold) {
-            return Ok(());
-        }
-        let (key, token) = (self.key(), self.value.token());
-        let request = Release { key, token, undoes: true, records: None };
-        let mut round = self.nodes.begin(request, BootTime::NEVER);
-        self.nodes.finish(&mut round, until, interrupt, |_| false)?;
-        if !round.answers.iter().all(|answer| matches!(answer, Some(Ok(_)))) {
-            self.unconfirmed.push(self.value.clone());
-        }
-        Ok(())
-    }
-
-    /// Gives up: undoes the current attempt, and leaves the line.
-    pub fn leave(&mut self) {
-        let limit = BootTime::now() + CLEANUP_TIMEOUT;
-        let _ = self.undo(limit, &mut Never);
-        self.nodes.linger(&mut Never);
-        let was_woken = self.waiter.may_be_woken && !self.waiter.polls;
-        self.line.leave(self.nodes, self.options.key(), was_woken, limit);
     }
 
     fn retry_deadline(&self) -> BootTime {
