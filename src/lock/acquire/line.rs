@@ -7,7 +7,9 @@ use crate::clock::BootTime;
 use crate::lease::{InLine, Key, Occupant, SideKey, Ticket, Votes};
 use crate::lock::bell::ring_next;
 use crate::lock::options::LockOptions;
-use crate::node::{Answer, Answers, Busy, Grant, Leave, Never, Nodes, Place, Rank, Turn, Watcher, ring};
+use crate::node::{
+    Answer, Answers, Busy, Grant, Leave, Never, Nodes, OnGrant, Place, Rank, Turn, Watcher, ring,
+};
 use std::time::Duration;
 
 /// A node that is merely slower than the others answers within this time.
@@ -43,7 +45,18 @@ impl Line {
     ) -> Turn {
         let Some(ticket) = self.ticket.filter(|_| nodes.may_use(SideKey::Line)) else { return Turn::New };
         self.stands = true;
-        Turn::InLine { ticket, pause, freed, who: InLine::who(&options.holder) }
+        let on_grant =
+            if nodes.count() == 1 && !leaves_room(nodes, options) { OnGrant::Leave } else { OnGrant::Stay };
+        Turn::InLine { ticket, pause, freed, on_grant, who: InLine::who(&options.holder) }
+    }
+
+    /// Leaves the line after the attempt with this `turn` has won.
+    pub(super) fn has_won(&mut self, nodes: &mut Nodes, options: &LockOptions, turn: &Turn, until: BootTime) {
+        match turn {
+            Turn::InLine { on_grant: OnGrant::Leave, .. } => self.stands = false,
+            _ if leaves_room(nodes, options) => self.leave(nodes, options.key(), false, until),
+            _ => self.step_out(nodes, options.key()),
+        }
     }
 
     /// Learns our place from the answers to an attempt at the first slot, and rings those whom it has called.
@@ -115,6 +128,11 @@ impl Line {
         });
         ring_next(nodes, key, round.answers.into_iter().flatten().flatten().map(|answer| answer.reply));
     }
+}
+
+/// Whether the next in line may get the lock while we have it.
+fn leaves_room(nodes: &Nodes, options: &LockOptions) -> bool {
+    options.slots.len() > 1 || nodes.is_reader()
 }
 
 /// If it is another's turn, what one node has answered, and its index. The nodes need not agree on a holder then.

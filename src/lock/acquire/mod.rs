@@ -228,17 +228,8 @@ impl<'a> Acquisition<'a> {
             self.after_fault(late, interrupt, report)?;
             return Ok(None);
         }
-        if self.options.slots.len() > 1 || self.nodes.is_reader() {
-            // There may be room for the next in line, too.
-            self.line.leave(
-                self.nodes,
-                self.options.key(),
-                false,
-                lease.renew_at.min(BootTime::now() + CLEANUP_TIMEOUT),
-            );
-        } else {
-            self.line.step_out(self.nodes, self.options.key());
-        }
+        let until = lease.renew_at.min(BootTime::now() + CLEANUP_TIMEOUT);
+        self.line.has_won(self.nodes, self.options, &self.turn, until);
         let Won { fencing, joined, ticks, .. } = won;
         Ok(Some(Held { slot: self.search.slot(), value: self.value.clone(), lease, fencing, joined, ticks }))
     }

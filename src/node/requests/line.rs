@@ -25,9 +25,18 @@ pub enum Turn {
         pause: Duration,
         /// The index of the slot whose release has woken us.
         freed: Option<usize>,
+        on_grant: OnGrant,
         /// See [`crate::lease::InLine::who`].
         who: String,
     },
+}
+
+/// What becomes of our entry if the node grants the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnGrant {
+    /// The other nodes may refuse, or the next in line has to be rung: [`Leave`] follows.
+    Stay,
+    Leave,
 }
 
 /// As `gate.lua` and `line.lua` read it.
@@ -36,8 +45,9 @@ impl fmt::Display for Turn {
         match self {
             Self::New => f.write_str("new"),
             Self::Last => f.write_str("last"),
-            Self::InLine { ticket, pause, freed, who } => {
-                write!(f, "{ticket} {} {} {who}", millis(*pause), freed.map_or(0, |slot| slot + 1))
+            Self::InLine { ticket, pause, freed, on_grant, who } => {
+                let on_grant = if *on_grant == OnGrant::Leave { "leave" } else { "stay" };
+                write!(f, "{ticket} {} {} {on_grant} {who}", millis(*pause), freed.map_or(0, |slot| slot + 1))
             }
         }
     }

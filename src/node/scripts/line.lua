@@ -26,8 +26,9 @@ local function put(old, ticket, due, rest)
 end
 
 -- `pause` is the time until our next poll, in ms; `freed` the number of the slot whose release has woken us, or 0.
+-- `on_grant` is 'leave' or 'stay'.
 -- Fails, before anything is written, on another application's data and for a user without the rights.
-local function enter(ticket, pause, freed, who)
+local function enter(ticket, pause, freed, on_grant, who)
   local now = clock()
   local function drop_if_lapsed(entry)
     local _, due = parts(entry)
@@ -45,6 +46,7 @@ local function enter(ticket, pause, freed, who)
   while drop_if_lapsed(first) do missed, first = missed or select(3, parts(first)), entries(0)[1] end
   local ahead = redis.call('ZRANK', at.i, mine)
   while ahead > 1 and drop_if_lapsed(entries(ahead - 1)[1]) do ahead = ahead - 1 end
+  if ahead == 0 and kind == 'none' and on_grant == 'leave' then redis.call('ZREM', at.i, mine) end
   if ahead == 0 then return {'at', 1, 0, 0, {}} end
 
   local ring, call_ends = {}, nil
@@ -81,8 +83,8 @@ end
 -- Returns whether the attempt must stay behind others, and its place: {'no line'} if the line cannot be used, or
 -- {'at', our rank, how many slots are reserved for others, ms until a call ends or 0, tickets to ring}.
 local function stand(turn)
-  local ticket, pause, freed, who = turn:match('(%d+) (%d+) (%d+) (.*)')
+  local ticket, pause, freed, on_grant, who = turn:match('(%d+) (%d+) (%d+) (%a+) (.*)')
   local works, place = false, nil
-  if at.i and not write_error() then works, place = pcall(enter, ticket, tonumber(pause), tonumber(freed), who) end
+  if at.i and not write_error() then works, place = pcall(enter, ticket, tonumber(pause), tonumber(freed), on_grant, who) end
   return works and place[2] > 1, works and place or {'no line'}
 end
