@@ -14,6 +14,8 @@ mod cli;
 mod compatibility;
 /// Tab completion in real shells.
 mod completions;
+/// Lines in the crontab of a real cron. It waits for the next minute, so it stands among the tests that start first.
+mod cron;
 /// Runs without a configured Redis address.
 mod default_address;
 /// The commands of the documentation.

@@ -46,7 +46,8 @@ redlock-run release --token "$token" $PAUSED
 fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
     let (server, dir) = (Server::start(), JobDir::new());
     for key in KEYS {
-        server.redis.send(&["SET", &format!("{key}:fence"), "1"]);
+        // A pattern finds only jobs that have run.
+        Run::on(&server, ["--key", key, "--", "true"]).finish().expect_status(0);
     }
     let host = |number: u64| {
         let mut rng = Rng::new(seed.into(), number);

@@ -124,9 +124,15 @@ fn waiters_take_their_old_places_after_a_failover() {
     let runs = before.several(5, &["--sentinel", MASTER]);
     group.fail_over();
     group.servers[1].redis.send(&["DEL", LINE]);
-    group.servers[0].pause();
-    wait_until("all stand in line at the new master", 3 * SOON, || after.entries().len() == 5);
-    group.servers[0].resume();
+    // Sentinel would do this after some seconds. Until then no lock is confirmed, and whoever meets a fault leaves the line.
+    group.servers[0].redis.send(&["REPLICAOF", "127.0.0.1", &group.servers[1].port().to_string()]);
+    wait_until("the old master has all data of the new one", SOON, || {
+        before.entries().len() == 5 && {
+            let info: String = group.servers[0].redis.query(&["INFO", "replication"]);
+            info.contains("master_link_status:up")
+        }
+    });
+    wait_until("all stand in line at the new master", SOON, || after.entries().len() == 5);
     before.hand_over(holder, "1 2 3 4 5", SOON);
     all_succeed(runs);
 }

@@ -103,7 +103,7 @@ fn an_older_waiter_is_skipped_if_a_newer_run_starts_first() {
     wait_until("the run waits for the lock", SOON, || server.waiters() == 1);
     older.signal(SIGSTOP);
     let mut newer = sh(&server, &["--newest", "3"], "echo newer").spawn();
-    drop(holder);
+    holder.signal(nix::sys::signal::Signal::SIGTERM);
     newer.finish().stdout("newer\n").expect_status(0);
     older.signal(SIGCONT);
     older.finish().stderr_contains("started a newer run (3)").expect_status(0);

@@ -148,10 +148,15 @@ fn a_run_record_of_an_older_version_is_shown_and_then_replaced() {
 fn a_tick_completed_by_an_older_version_is_not_run_again() {
     for (key, value) in stored("tick") {
         let server = Server::start();
-        let (before, rest) = value.split_once(',').expect("more members");
-        assert!(before.starts_with("{\"tick\":"));
+        // As if it had been written just now.
+        let record: serde_json::Value = serde_json::from_str(value).expect("JSON");
         let now: Vec<u64> = server.redis.query(&["TIME"]);
-        server.redis.send(&["SET", key, &format!("{{\"tick\":{}000,{rest}", now[0])]);
+        let written = record["tick"].as_u64().expect("a time");
+        let times = ["tick", "phase"].into_iter().filter_map(|name| record[name].as_u64());
+        let shift = |value: String, time: u64| {
+            value.replace(&time.to_string(), &(now[0] * 1000 + time - written).to_string())
+        };
+        server.redis.send(&["SET", key, &times.fold(value.to_owned(), shift)]);
         let dir = JobDir::new();
         write_executable(&dir.path().join("report"), "#!/bin/sh\necho ran\n", 0o755);
         let run = |args: &[&str]| {

@@ -4,8 +4,6 @@
 mod cases;
 /// Examples that are copied into a setup with a flaw.
 mod copied;
-/// A real cron.
-mod cron;
 /// The smaller examples.
 mod examples;
 /// The alert rules.

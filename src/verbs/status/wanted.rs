@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 
 /// `--watch` looks for new names when this many times the length of the last search have passed, so that a Redis with
 /// many other keys is not kept busy.
-const BETWEEN_SEARCHES: u32 = 25;
+const BETWEEN_SEARCHES: u32 = 50;
 
 /// A lock that is to be read.
 pub(super) struct Chosen {

@@ -73,7 +73,7 @@ fn three_hosts_complete_one_run_a_tick_though_one_is_old_and_one_dies_under_its_
     const MINUTES: usize = 10;
     let test = "three_hosts_complete_one_run_a_tick";
     let Some(release) = std::env::var_os("REDLOCK_CRON_OLD") else {
-        return crate::support::skip(test, "it takes ten minutes: see tests/use_cases/cron.rs");
+        return crate::support::skip(test, "it takes ten minutes: see tests/command_line/cron.rs");
     };
     if !tools::root(test) || !container::possible(test) {
         return;
