@@ -65,7 +65,7 @@ fn no_busy_worker_gets_a_lock_after_the_first_line_on_three_nodes() {
 /// The cluster sends everybody to the proxies, so here the workers are far away too.
 #[test]
 fn no_busy_worker_gets_a_lock_after_the_first_line_in_a_cluster() {
-    if !Flavour::Redis6_0.needed_to("form a cluster by itself") {
+    if !Flavour::Redis6_2.needed_to("announce another port while it runs") {
         return;
     }
     let cluster = Cluster::start(0);

@@ -105,10 +105,10 @@ impl Acquisition<'_> {
             return Err(seen.unwrap_or(NotAcquired::Fault(fault)));
         }
         self.last_seen = Some(NotAcquired::Fault(fault));
-        // Otherwise a waiter that reaches one node of three would block that node for good.
-        self.line.step_out(self.nodes, self.options.key());
         let until = self.retry_deadline().min(BootTime::now() + self.outage.pause());
         self.undo(until, interrupt)?;
+        // Otherwise a waiter that reaches one node of three would block that node for good.
+        self.line.step_out(self.nodes, self.options.key());
         Ok(pause(until, interrupt)?)
     }
 

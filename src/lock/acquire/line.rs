@@ -70,9 +70,9 @@ impl Line {
         called.sort_unstable();
         called.dedup();
         if !called.is_empty() {
-            nodes.begin_with(ring(key, &called, Watcher::Ourselves), BootTime::NEVER, |index| {
-                self.answering[index]
-            });
+            // Elsewhere the request would stand between the attempt and the release that undoes it.
+            let has_answered = |index: usize| matches!(answers[index], Some(Ok(_)));
+            nodes.begin_with(ring(key, &called, Watcher::Ourselves), BootTime::NEVER, has_answered);
         }
         self.place = Place {
             rank: places().map(|place| place.rank).max().unwrap_or(Rank::NoLine),

@@ -8,7 +8,7 @@ mod access;
 mod confirm;
 mod connect;
 mod location;
-mod session;
+pub(super) mod session;
 mod stream;
 mod tls;
 
@@ -377,13 +377,22 @@ impl Connection {
         // wait, see `has_backlog`.
         let must_wait = |outgoing: &&Outgoing| {
             session.awaits(&Pending::Database)
-                || outgoing.effect == Effect::Sets && !self.has_won && session.has_backlog()
+                || outgoing.effect == Effect::Sets && !self.has_won && session.has_backlog(&outgoing.bytes)
         };
         if let Some(outgoing) = self.outgoing.as_ref().filter(must_wait) {
             self.step.1 = self.step.1.min(outgoing.limit);
         } else if let Some(outgoing) = self.outgoing.take() {
             for Outgoing { bytes, parts, .. } in self.unsent.drain(..) {
-                session.ask(&bytes, Pending::Request { round: NO_ROUND, sent_at: now, sets: false, parts });
+                session.ask(
+                    &bytes,
+                    Pending::Request {
+                        round: NO_ROUND,
+                        sent_at: now,
+                        length: bytes.len(),
+                        sets: false,
+                        parts,
+                    },
+                );
             }
             if self.location.must_say_asking() {
                 session.ask_for(Pending::Asking, &redis::cmd("ASKING"));
@@ -393,7 +402,10 @@ impl Connection {
             }
             let sets = outgoing.effect == Effect::Sets;
             let Outgoing { round, parts, .. } = outgoing;
-            session.ask(&outgoing.bytes, Pending::Request { round, sent_at: now, sets, parts });
+            session.ask(
+                &outgoing.bytes,
+                Pending::Request { round, sent_at: now, length: outgoing.bytes.len(), sets, parts },
+            );
             self.step = (now, outgoing.limit.min(now + self.timeouts.command + outgoing.extra));
             if outgoing.effect != Effect::None {
                 let in_cluster = self.location.in_cluster.unwrap_or(outgoing.hides_cluster);

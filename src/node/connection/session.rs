@@ -9,6 +9,9 @@ use redis::{Cmd, Value};
 use std::collections::VecDeque;
 use std::time::Duration;
 
+/// In bytes: the request that undoes an attempt, with a key of usual length.
+pub(in crate::node) const LONGEST_UNDO: usize = 5 * 1024;
+
 pub(in crate::node) struct RawAnswer {
     pub(in crate::node) round: u32,
     pub(in crate::node) reply: Value,
@@ -30,6 +33,8 @@ pub(super) enum Pending {
     Request {
         round: u32,
         sent_at: BootTime,
+        /// In bytes.
+        length: usize,
         /// It may set the lock's key.
         sets: bool,
         /// If it consists of several commands: how many. Its reply is then the array of theirs.
@@ -124,9 +129,13 @@ impl Session {
     }
 
     /// Whether a request that sets the key must wait for earlier replies. If a hung server resumes after we exit, it
-    /// reads only the first 16 KiB (three scripts) of our unanswered requests, so the release must be among them.
-    pub(super) fn has_backlog(&self) -> bool {
-        self.pending.iter().filter(|pending| matches!(pending, Pending::Request { .. })).count() > 1
+    /// reads only the first 16 KiB of our unanswered requests, so the release that undoes this one must be among them.
+    pub(super) fn has_backlog(&self, request: &[u8]) -> bool {
+        const READ_AT_ONCE: usize = 16 * 1024;
+        let length =
+            |pending: &Pending| if let Pending::Request { length, .. } = pending { *length } else { 0 };
+        let unanswered: usize = self.pending.iter().map(length).sum();
+        unanswered > 0 && unanswered + request.len() + LONGEST_UNDO > READ_AT_ONCE
     }
 
     /// Whether a request has been without an answer for this `time`.

@@ -205,6 +205,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_request_that_undoes_a_share_fits_the_room_that_is_kept_for_it() {
+        let names = KeyNames { reader: Some(String::new()), ..KeyNames::default() };
+        let (key, token) = (&Key::new(vec![b'k'; 100]).unwrap(), crate::lease::Token::random());
+        let length =
+            Release { key, token, undoes: true, records: None }.pack(0, &names).get_packed_command().len();
+        assert!(length <= crate::node::connection::session::LONGEST_UNDO, "{length}");
+    }
+
     /// Before login, Redis answers commands of over ten words with "Protocol error".
     #[test]
     fn the_requests_of_a_plain_run_have_ten_words_at_most() {
