@@ -126,6 +126,10 @@ impl Server {
 
     /// How many clients wait for a release, blocked in BLPOP.
     pub(crate) fn waiters(&self) -> u64 {
+        if Flavour::tested() == Flavour::Kvrocks {
+            // Its INFO counts a client once for each key.
+            return self.redis.query::<String>(&["CLIENT", "LIST"]).matches("cmd=blpop").count() as u64;
+        }
         let info: String = self.redis.query(&["INFO", "clients"]);
         let line = info.lines().find_map(|line| line.strip_prefix("blocked_clients:"));
         line.and_then(|count| count.parse().ok()).expect("a count")

@@ -61,6 +61,8 @@ impl Fleet {
 
     /// Does at once what the lock's expiry would do.
     pub(super) fn expire_lock(&self) {
+        // A run restores a key that is deleted on one node while the others still have it.
+        self.nodes.iter().for_each(|node| node.redis.send(&["SET", KEY, "expired", "XX"]));
         self.nodes.iter().for_each(|node| node.redis.send(&["DEL", KEY]));
     }
 

@@ -140,7 +140,7 @@ impl Step {
         match self.fate {
             // With a short lease the run soon listens for changes of its lock.
             Fate::Stopped | Fate::LosesLock => args.extend(["--ttl", "4s"]),
-            Fate::TimedOut => args.extend(["--time-limit", "500ms"]),
+            Fate::TimedOut => args.extend(["--time-limit", "1s"]),
             _ => {}
         }
         let when = if self.lasts { "later" } else { "now" };
