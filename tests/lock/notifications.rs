@@ -65,6 +65,10 @@ fn measure_term_latency(servers: &[Server], nodes: u64, urls: &str, options: &[&
         if *how == "stop" {
             run([&["stop"], options, &[key]]).finish().any_output().expect_status(0);
         } else {
+            // A run restores a key that is deleted on one node while the others still have it.
+            for server in servers.iter().filter(|_| nodes > 1) {
+                server.redis.send(&["SET", key, "gone", "XX"]);
+            }
             // Replicas and the other masters of a cluster refuse it.
             let deleted =
                 servers.iter().filter_map(|server| server.redis.try_query::<u64>(&["DEL", key]).ok());
