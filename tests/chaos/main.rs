@@ -22,7 +22,7 @@
 //!
 //! # Use
 //!
-//! `make chaos N=20000`, which takes a quarter of an hour, or `cargo test --test chaos`. From the environment:
+//! `make chaos N=20000`, which takes twenty minutes, or `cargo test --test chaos`. From the environment:
 //!
 //! | variable | default | |
 //! |---|---|---|
