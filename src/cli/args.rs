@@ -25,7 +25,7 @@ signal. Of redlock-run itself: 64 wrong usage, 69 Redis unavailable, 70 a bug,
 settings, 79 the lock was lost, 124 the time limit was reached, 126 and 127 the
 command cannot be run or found.";
 
-/// `make build` appends a build number and the commit, as in `0.1.0+842.g70f6638`. Later builds have larger numbers.
+/// `make build` appends the time and the name of the commit, as in `1.0.0+20261225210747.g29a5713`.
 const VERSION: &str = match option_env!("REDLOCK_RUN_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),
