@@ -1,4 +1,6 @@
-//! `pause` from 20 ms away: beside busy workers, and cut short at each of its steps. `REDLOCK_TRIALS=20` repeats the first.
+//! `pause` from 20 ms away: beside busy workers, and cut short at each of its steps.
+//!
+//! `REDLOCK_TRIALS=20` repeats the first, and tries every fault at each step on three nodes and in a cluster too.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -7,11 +9,11 @@ use nix::sys::signal::Signal::{self, SIGKILL, SIGTERM};
 
 use super::bulk::at;
 use crate::support::cluster::Cluster;
-use crate::support::far::{Far, ROUND_TRIP};
+use crate::support::far::Far;
 use crate::support::flavour::Flavour;
-use crate::support::jobs::{Gate, KEY, sh};
+use crate::support::jobs::KEY;
 use crate::support::wait::{SOON, stays};
-use crate::support::{Mode, Proxy, Run, Server, in_parallel, trials, wait_until};
+use crate::support::{JobDir, Run, Server, trials, wait_until};
 
 const JOB: Duration = Duration::from_secs(1);
 
@@ -45,93 +47,132 @@ fn assert_pauses_beside_workers(near: &str, far: &str, dir: &Path) {
     println!("{} pauses, the slowest in {slowest:.2?}", trials(1));
 }
 
-fn on_independent_nodes(count: usize) {
-    let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
-    let near: Vec<_> = servers.iter().map(Server::url).collect();
-    let far: Vec<_> = servers.iter().map(|server| Far::from(&server.socket()).url()).collect();
-    assert_pauses_beside_workers(&near.join(" "), &far.join(" "), servers[0].dir());
+/// Servers, and their addresses from near by and from far away.
+struct Fleet {
+    servers: Vec<Server>,
+    near: String,
+    far: Far,
+    far_url: String,
+}
+
+impl Fleet {
+    fn of_nodes(count: usize) -> Self {
+        let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
+        let near = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+        let far = Far::from_all(&servers.iter().map(Server::socket).collect::<Vec<_>>());
+        Self { servers, near, far_url: far.url(), far }
+    }
+
+    /// The cluster sends everybody to the proxies, so only the runs of [`KEY`] are near: they begin at its master.
+    fn of_cluster() -> Option<Self> {
+        if !Flavour::Redis6_2.needed_to("announce another port while it runs") {
+            return None;
+        }
+        let cluster = Cluster::start(0);
+        let (near, servers) = (cluster.url(cluster.initial_master_of(KEY)), cluster.servers);
+        let far = Far::on_ports(&servers.iter().map(Server::socket).collect::<Vec<_>>());
+        let urls = far.url();
+        let ports: Vec<_> = urls.split(' ').map(|url| url.rsplit(':').next().expect("a port")).collect();
+        for (server, port) in servers.iter().zip(&ports) {
+            server.redis.send(&["CONFIG", "SET", "cluster-announce-port", port]);
+        }
+        wait_until("each server knows the proxies", SOON, || {
+            let mut known = servers.iter().map(|server| server.redis.query::<String>(&["CLUSTER", "NODES"]));
+            known.all(|known| ports.iter().all(|port| known.contains(&format!(":{port}@"))))
+        });
+        Some(Self { servers, near, far_url: format!("redis://127.0.0.1:{}", ports[0]), far })
+    }
+
+    fn assert_pauses_beside_workers(&self) {
+        assert_pauses_beside_workers(&self.near, &self.far_url, self.servers[0].dir());
+    }
+
+    fn any_server_has(&self, key: &str) -> bool {
+        self.servers.iter().any(|server| !server.redis.query::<Vec<String>>(&["KEYS", key]).is_empty())
+    }
+
+    /// Loses the replies to round trip `step`, and sends `signal` meanwhile. Returns false if the pause has no such step.
+    fn cut_short(&self, step: usize, signal: Option<Signal>) -> bool {
+        self.servers.iter().for_each(|server| server.redis.send(&["FLUSHALL"]));
+        let (url, far, names) = (&self.near, &self.far, ["id*", KEY, "new"]);
+        at(url, &["-k", "idle", "true"]).expect_status(0);
+        let dir = JobDir::new();
+        let script = "echo $$; until [ -e go ]; do sleep 0.05; done";
+        let job = Run::without_url(["--ttl", "5m", "-k", KEY, "-c", script]).env("REDLOCK_RUN_URL", url);
+        let mut job = job.in_dir(dir.path()).spawn();
+        job.job();
+        wait_until("the start is recorded", SOON, || self.any_server_has(&format!("*{KEY}*:runs*")));
+        let end_job = || std::fs::write(dir.path().join("go"), "").expect("a file");
+        far.lose_reply(step);
+        let mut pause =
+            Run::without_url([&["pause"], &names[..]].concat()).env("REDLOCK_RUN_URL", &self.far_url).spawn();
+        wait_until("it has come to the step", SOON, || {
+            if pause.stderr_so_far().contains("waiting for") {
+                end_job();
+            }
+            far.has_lost_reply() || pause.status().is_some()
+        });
+        let was_cut = far.has_lost_reply();
+        let signal = signal.filter(|_| was_cut).inspect(|signal| pause.signal(*signal));
+        far.hang_up();
+        end_job();
+        job.finish().any_output().expect_status(0);
+        let (outcome, locks) = (pause.finish().any_output(), ["idle", KEY, "new"]);
+        let held: Vec<_> = locks.into_iter().filter(|key| self.any_server_has(key)).collect();
+        match signal {
+            Some(SIGKILL) => outcome.expect_signal(SIGKILL),
+            Some(_) => outcome.check(outcome.code() == Some(75) && held.is_empty(), "75, and all given back"),
+            None => outcome.check(outcome.code() == Some(0) && held == locks, "0, and all paused"),
+        }
+        let shown = at(url, &["status", "--json"]).stdout_text();
+        assert_eq!(shown.matches(r#""paused":true"#).count(), held.len(), "step {step}: {shown}");
+        at(url, &[&["resume"], &names[..]].concat()).any_output().expect_status(0);
+        assert!(!locks.iter().any(|key| self.any_server_has(key)), "step {step}: a server keeps a pause");
+        for key in locks {
+            at(url, &["-n", "-k", key, "true"]).expect_status(0);
+        }
+        was_cut
+    }
+
+    /// The three faults take turns, so three `rounds` bring each to each step.
+    fn cut_short_at_each_step(&self, rounds: usize) {
+        for round in 0..rounds {
+            let fault = |step: usize| [Some(SIGTERM), Some(SIGKILL), None][(step + round) % 3];
+            let steps = (1..40).take_while(|step| self.cut_short(*step, fault(*step))).count();
+            println!("{steps} steps");
+            assert!((9..39).contains(&steps), "{steps} steps");
+        }
+    }
 }
 
 #[test]
 fn no_busy_worker_gets_a_lock_after_the_first_line_on_one_node() {
-    on_independent_nodes(1);
+    Fleet::of_nodes(1).assert_pauses_beside_workers();
 }
 
 #[test]
 fn no_busy_worker_gets_a_lock_after_the_first_line_on_three_nodes() {
-    on_independent_nodes(3);
+    Fleet::of_nodes(3).assert_pauses_beside_workers();
 }
 
-/// The cluster sends everybody to the proxies, so here the workers are far away too.
 #[test]
 fn no_busy_worker_gets_a_lock_after_the_first_line_in_a_cluster() {
-    if !Flavour::Redis6_2.needed_to("announce another port while it runs") {
-        return;
-    }
-    let cluster = Cluster::start(0);
-    let proxies: Vec<_> = cluster.servers.iter().map(Proxy::on_port).collect();
-    let ports: Vec<_> = proxies.iter().map(|proxy| proxy.url().rsplit(':').next().expect("a port")).collect();
-    for ((server, proxy), port) in cluster.servers.iter().zip(&proxies).zip(&ports) {
-        proxy.set(Mode::Delay(ROUND_TRIP));
-        server.redis.send(&["CONFIG", "SET", "cluster-announce-port", port]);
-    }
-    wait_until("each server knows the proxies", SOON, || {
-        let known = |server: &Server| server.redis.query::<String>(&["CLUSTER", "NODES"]);
-        cluster
-            .servers
-            .iter()
-            .map(known)
-            .all(|known| ports.iter().all(|port| known.contains(&format!(":{port}@"))))
-    });
-    assert_pauses_beside_workers(proxies[0].url(), proxies[0].url(), cluster.servers[0].dir());
-}
-
-/// Loses the reply to round trip `step`, and sends `signal` meanwhile. Returns false if the pause has no such step.
-fn cut_short(step: usize, signal: Option<Signal>) -> bool {
-    let server = Server::start();
-    Run::on(&server, ["-k", "idle", "true"]).finish().expect_status(0);
-    let gate = Gate::new(&server);
-    let mut job = sh(&server, &[], &format!("echo $$; {}", gate.wait())).spawn();
-    job.job();
-    let (far, url, names) = (Far::from(&server.socket()), server.url(), ["id*", KEY, "new"]);
-    far.lose_reply(step);
-    let mut pause = Run::without_url([&["pause", "--url", &far.url()], &names[..]].concat()).spawn();
-    wait_until("it has come to the step", SOON, || {
-        if pause.stderr_so_far().contains("waiting for") {
-            gate.open();
-        }
-        far.has_lost_reply() || pause.status().is_some()
-    });
-    if !far.has_lost_reply() {
-        return false;
-    }
-    signal.inspect(|signal| pause.signal(*signal));
-    far.hang_up();
-    gate.open();
-    job.finish().any_output().expect_status(0);
-    let (outcome, locks) = (pause.finish().any_output(), ["idle", KEY, "new"]);
-    let held: Vec<_> = locks.into_iter().filter(|key| server.redis.exists(key)).collect();
-    match signal {
-        Some(SIGKILL) => outcome.expect_signal(SIGKILL),
-        Some(_) => outcome.check(outcome.code() == Some(75) && held.is_empty(), "75, and all given back"),
-        None => outcome.check(outcome.code() == Some(0) && held == locks, "0, and all paused"),
-    }
-    let shown = at(&url, &["status", "--json"]).stdout_text();
-    assert_eq!(shown.matches(r#""paused":true"#).count(), held.len(), "step {step}: {shown}");
-    at(&url, &[&["resume"], &names[..]].concat()).any_output().expect_status(0);
-    for key in locks {
-        at(&url, &["-n", "-k", key, "true"]).expect_status(0);
-    }
-    true
+    Fleet::of_cluster().inspect(Fleet::assert_pauses_beside_workers);
 }
 
 #[test]
 fn whatever_cuts_a_pause_short_status_shows_and_resume_lifts_what_is_left() {
-    in_parallel(3, |fault| {
-        let signal = [Some(SIGTERM), Some(SIGKILL), None][fault as usize];
-        let steps = (1..20).take_while(|step| cut_short(*step, signal)).count();
-        assert!(steps >= 9, "only {steps} steps");
-    });
+    Fleet::of_nodes(1).cut_short_at_each_step(3);
+}
+
+#[test]
+fn whatever_cuts_a_pause_short_on_three_nodes_leaves_nothing_hidden() {
+    Fleet::of_nodes(3).cut_short_at_each_step(trials(1).min(3) as usize);
+}
+
+#[test]
+fn whatever_cuts_a_pause_short_in_a_cluster_leaves_nothing_hidden() {
+    Fleet::of_cluster().inspect(|fleet| fleet.cut_short_at_each_step(trials(1).min(3) as usize));
 }
 
 #[test]
