@@ -36,7 +36,7 @@ impl Acquisition<'_> {
             return Ok(self.search.narrow(self.nodes, &self.options.slots, interrupt)?);
         };
         let (busy, over) = (Busy { place: self.line.place.clone(), ..busy }, self.turn == Turn::Last);
-        self.search = SlotSearch::new(self.options.slots.len(), 0, None);
+        self.search = SlotSearch::again(self.options.slots.len(), None);
         if !over && self.line.must_enter(self.nodes) {
             self.last_seen = Some(NotAcquired::Busy(busy.into()));
             return Ok(());
@@ -48,7 +48,7 @@ impl Acquisition<'_> {
         let polled = self.waiter.polls;
         let (slots, behind) = (&self.options.slots, (&busy, index));
         let freed = self.waiter.wait(self.nodes, slots, self.line.ticket(), behind, self.limit, interrupt)?;
-        self.search = SlotSearch::new(slots.len(), 0, freed);
+        self.search = SlotSearch::again(slots.len(), freed);
         if std::mem::take(&mut self.waiter.has_no_bell) {
             self.line.step_out(self.nodes, self.options.key());
             self.line.do_without(self.nodes);

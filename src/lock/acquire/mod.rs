@@ -89,7 +89,7 @@ impl<'a> Acquisition<'a> {
             announce,
             started,
             limit,
-            search: SlotSearch::new(options.slots.len(), slot, None),
+            search: SlotSearch::new(options.slots.len(), slot),
             line: Line::new(),
             turn,
             round,

@@ -21,21 +21,20 @@ pub(super) struct SlotSearch {
     freed: Option<usize>,
     /// Of the busy slots of this pass, the one that expires first.
     soonest: Option<Busy>,
-    /// How many slots were busy since the last look at all.
-    misses: usize,
+    /// How many more slots may be busy before we look at all.
+    tries_left: usize,
 }
 
 impl SlotSearch {
     /// Begins at `first`, which is another than 0 only for a run that may share that slot with an outer run.
-    pub(super) fn new(count: usize, first: usize, freed: Option<usize>) -> Self {
-        Self {
-            count,
-            slot: first,
-            untried: Vec::from_iter((first != 0).then_some(0)),
-            freed,
-            soonest: None,
-            misses: 0,
-        }
+    pub(super) fn new(count: usize, first: usize) -> Self {
+        let untried = Vec::from_iter((first != 0).then_some(0));
+        Self { count, slot: first, untried, freed: None, soonest: None, tries_left: FEW }
+    }
+
+    /// A further pass. All slots were busy, so it makes no attempt by chance.
+    pub(super) fn again(count: usize, freed: Option<usize>) -> Self {
+        Self { freed, tries_left: 1 + usize::from(freed.is_some_and(|slot| slot > 0)), ..Self::new(count, 0) }
     }
 
     pub(super) const fn slot(&self) -> usize {
@@ -63,7 +62,7 @@ impl SlotSearch {
         let ends_in = |busy: &Busy| busy.expires_in.unwrap_or(Duration::MAX);
         let soonest = self.soonest.take().filter(|sooner| ends_in(sooner) < ends_in(&busy)).unwrap_or(busy);
         let Some(next) = self.untried.pop() else { return Some(soonest) };
-        (self.slot, self.soonest, self.misses) = (next, Some(soonest), self.misses + 1);
+        (self.slot, self.soonest, self.tries_left) = (next, Some(soonest), self.tries_left.saturating_sub(1));
         None
     }
 
@@ -75,10 +74,11 @@ impl SlotSearch {
         slots: &[Key],
         interrupt: &mut dyn Interrupt,
     ) -> Result<(), Interrupted> {
-        if self.misses < FEW || self.untried.len() <= FEW {
+        if self.tries_left > 0 || self.untried.len() <= FEW {
             return Ok(());
         }
-        self.misses = 0;
+        self.tries_left = FEW;
+        self.untried.push(self.slot);
         let requests: Vec<_> = self.untried.iter().map(|slot| HeldFor(&slots[*slot])).collect();
         // Not cut short at the end of the wait, which would leave all slots to be tried.
         let held: Vec<_> =
@@ -86,6 +86,7 @@ impl SlotSearch {
         let soonest = (0..held.len()).filter(|at| !held[*at].is_zero()).min_by_key(|at| held[*at]);
         let kept = soonest.into_iter().chain((0..held.len()).filter(|at| held[*at].is_zero()));
         self.untried = kept.map(|at| self.untried[at]).collect();
+        self.slot = self.untried.pop().unwrap_or(self.slot);
         Ok(())
     }
 }
@@ -115,9 +116,9 @@ mod tests {
     #[test]
     fn a_pass_asks_at_the_line_then_for_the_freed_slot_and_leaves_reserved_ones_out() {
         let seconds = |count| Some(Duration::from_secs(count));
-        assert_eq!(pass(SlotSearch::new(3, 0, Some(2)), 0), (vec![0, 2, 1], seconds(1)));
-        assert_eq!(pass(SlotSearch::new(3, 0, Some(1)), 2), (vec![0, 2], seconds(2)));
-        assert_eq!(pass(SlotSearch::new(3, 0, None), 3), (vec![0], None));
-        assert_eq!(pass(SlotSearch::new(2, 1, None), 2), (vec![1, 0], seconds(1)));
+        assert_eq!(pass(SlotSearch::again(3, Some(2)), 0), (vec![0, 2, 1], seconds(1)));
+        assert_eq!(pass(SlotSearch::again(3, Some(1)), 2), (vec![0, 2], seconds(2)));
+        assert_eq!(pass(SlotSearch::new(3, 0), 3), (vec![0], None));
+        assert_eq!(pass(SlotSearch::new(2, 1), 2), (vec![1, 0], seconds(1)));
     }
 }
