@@ -23,6 +23,8 @@ pub(super) struct Process {
     /// All its threads have exited, and its children have been reparented.
     pub(super) dead: bool,
     pub(super) stopped: bool,
+    /// When it was forked, in clock ticks since the boot.
+    pub(super) started: u64,
     /// It is inside execve(2), where its environment is unreadable for about 100 µs.
     executing: bool,
     /// It has the name of a run's guard.
@@ -92,6 +94,7 @@ fn parse(pid: i32, stat: &[u8]) -> Option<Process> {
     let group = fields.next()?.parse().ok()?;
     // Field 20. A process whose first thread has ended is shown as a zombie while the others go on.
     let threads: u32 = fields.nth(20 - 6)?.parse().ok()?;
+    let started = fields.nth(22 - 21).and_then(|ticks| ticks.parse().ok()).unwrap_or_default();
     let ended = matches!(state, "Z" | "X");
     Some(Process {
         pid,
@@ -99,8 +102,9 @@ fn parse(pid: i32, stat: &[u8]) -> Option<Process> {
         group,
         dead: ended && threads <= 1,
         stopped: state == "T",
+        started,
         // Field 51 is the address where the environment ends, which is set last. Zombies have none either.
-        executing: !ended && fields.nth(51 - 21) == Some("0"),
+        executing: !ended && fields.nth(51 - 23) == Some("0"),
         is_guard: stat[..end].ends_with(GUARD.to_bytes()),
     })
 }

@@ -197,7 +197,9 @@ impl Shutdown {
                 sys::send(-group, signal);
             }
             if let Some(tree) = &tree {
-                tree.send(signal, group, Spare::Guards);
+                // A wrapper cannot pass KILL or STOP on, and the job of one that was not stopped may need CONT.
+                let is_direct = matches!(signal, libc::SIGKILL | libc::SIGSTOP | libc::SIGCONT);
+                tree.send(signal, group, if is_direct { Spare::Guards } else { Spare::NestedJobs });
             }
         }
     }

@@ -37,6 +37,8 @@ pub(super) enum Spare {
     None,
     /// The guards of runs inside the job, which have a lock to release when their own job is dead.
     Guards,
+    /// Those guards, and the processes to which their wrappers pass a signal on: a second one could abort a clean-up.
+    NestedJobs,
 }
 
 impl ProcessTree {
@@ -106,8 +108,11 @@ impl ProcessTree {
 
     /// Sends `signal` to all, except to the members of a group that has got it already.
     pub(super) fn send(&self, signal: i32, except_group: Option<i32>, spare: Spare) {
+        let leaders = if spare == Spare::NestedJobs { self.nested_leaders() } else { Vec::new() };
         for Member { process, pidfd } in &self.members {
-            if Some(process.group) == except_group || spare == Spare::Guards && process.is_guard {
+            let is_passed_on = leaders.contains(&process.pid) || leaders.contains(&process.group);
+            if Some(process.group) == except_group || spare != Spare::None && process.is_guard || is_passed_on
+            {
                 continue;
             }
             match pidfd {
@@ -118,6 +123,15 @@ impl ProcessTree {
                 None => {}
             }
         }
+    }
+
+    /// The living leaders of the jobs of nested runs. Each is its guard's oldest child; the others are orphans.
+    fn nested_leaders(&self) -> Vec<i32> {
+        let all = || self.members.iter().map(|member| &member.process);
+        let leader = |guard: &Process| {
+            all().filter(|child| child.parent == guard.pid).min_by_key(|child| (child.started, child.pid))
+        };
+        all().filter(|it| it.is_guard).filter_map(leader).filter(|it| !it.dead).map(|it| it.pid).collect()
     }
 }
 

@@ -239,3 +239,25 @@ fn the_lock_is_kept_for_as_long_as_a_process_survives_kill() {
     drop(freezer);
     run.finish().any_output().expect_status(124);
 }
+
+/// A second signal could abort the clean-up. Real-time signals never merge, so each is counted.
+#[test]
+fn the_job_of_a_nested_run_and_its_daemon_get_the_signal_once() {
+    let counts = "
+import os, signal
+counted = signal.SIGRTMIN + 5
+signal.pthread_sigmask(signal.SIG_BLOCK, {counted})
+os.fork() or os.setsid()
+os.write(1, b'ready\\n')
+signal.sigwait({counted})
+os.write(1, b'twice\\n' if signal.sigtimedwait({counted}, 1) else b'once\\n')
+";
+    let server = Server::start();
+    let signal = (libc::SIGRTMIN() + 5).to_string();
+    let nested = ["redlock-run", "-k", "inner", "--", "python3", "-c", counts];
+    let outer = ["-k", KEY, "--ttl", "2s", "--signal", &signal, "--"];
+    let mut run = Run::on(&server, outer.iter().chain(&nested)).spawn();
+    run.wait_for_stdout("ready\nready\n");
+    Run::on(&server, ["stop", "--force", KEY]).finish().any_output().expect_status(0);
+    run.finish().stdout("ready\nready\nonce\nonce\n").any_output().expect_status(0);
+}
