@@ -19,6 +19,13 @@ groups:
         annotations:
           summary: "{{ $labels.lock }} has been paused for 12 hours"
 
+      # With several servers: too few of them have the pause, so the job may run.
+      - alert: JobPartlyPaused
+        expr: max by (lock) (redlock_run_partly_paused) == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.lock }} is paused on too few servers: pause it again, or resume it"
+
       # While cron or Redis is down, node_exporter goes on serving the last file, in which all may be well.
       - alert: JobMetricsStale
         expr: absent(time() - node_textfile_mtime_seconds{file=~"(.*/)?redlock-run.prom"} < 300)

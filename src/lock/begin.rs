@@ -18,15 +18,23 @@ pub(super) struct Beginning {
     /// Never, once a majority has it or cannot take it.
     pub(super) due: BootTime,
     retries: Backoff,
+    was_sent: bool,
 }
 
 impl Beginning {
     pub(super) const fn never() -> Self {
-        Self { due: BootTime::NEVER, retries: Backoff::new(LASTS, Duration::from_secs(5)) }
+        Self { due: BootTime::NEVER, retries: Backoff::new(LASTS, Duration::from_secs(5)), was_sent: false }
     }
 
     pub(super) fn soon() -> Self {
         Self { due: BootTime::now() + LASTS, ..Self::never() }
+    }
+
+    /// A node that has lost the lock has lost the start too.
+    pub(super) fn repeat(&mut self) {
+        if self.was_sent {
+            self.due = BootTime::now();
+        }
     }
 
     /// Sends the start, and waits for the answers until `until` at most.
@@ -43,6 +51,7 @@ impl Beginning {
         let start = &Start::new(held.fencing.unwrap_or_default(), holder.clone(), end_by);
         let request = Begin { key: &options.slots[held.slot], token: held.value.token(), start };
         let mut round = nodes.begin(request, BootTime::NEVER);
+        self.was_sent = true;
         nodes.finish(&mut round, until, interrupt, |_| false)?;
         // A user without the right to `K:runs` would be refused again.
         let settled = round.answers.iter().flatten().filter(|answer| match answer {

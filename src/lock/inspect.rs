@@ -137,7 +137,9 @@ fn merged(found: &[KeyState], nodes: usize) -> KeyState {
     {
         busy = one.busy.clone();
     }
+    let pauses = found.iter().filter(|one| one.busy.occupant.is_pause()).count();
     KeyState {
+        is_partly_paused: (1..Votes::majority(nodes)).contains(&pauses),
         busy: Busy { readers: readers(found, nodes), ..busy },
         // The node with the newest record may have been down during the last success, and 4edfb1e omits it.
         last: last.map(|last| Record { succeeded: history.last_success(), ..last.clone() }),
@@ -180,6 +182,8 @@ pub(super) fn agreed(found: &[&Busy], nodes: usize) -> Busy {
         .iter()
         .copied()
         .filter(|one| one.occupant != Occupant::Nobody && votes(one) >= Votes::majority(nodes));
-    // Of equal ones, the longest value has the most to tell, such as a request to stop.
-    held.max_by_key(|one| (votes(one), one.value.len())).cloned().unwrap_or(Busy::NOBODY)
+    // A pause may be left over. Of equal ones, the longest value has the most to tell, such as a request to stop.
+    held.max_by_key(|one| (votes(one), !one.occupant.is_pause(), one.value.len()))
+        .cloned()
+        .unwrap_or(Busy::NOBODY)
 }

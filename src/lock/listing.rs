@@ -4,8 +4,8 @@ use super::round::{fault_of, too_few_answers};
 use crate::clock::BootTime;
 use crate::lease::{Key, Pattern, SideKey, Votes};
 use crate::node::{
-    Answer, Answers, Beginning, Denied, Expires, Fault, FaultKind, Found, Interrupt, Nodes, SCAN_PAGE, Scan,
-    Server, Trace, cluster_of, without_scan,
+    Answer, Answers, Beginning, Denied, Expires, Fault, FaultKind, Found, Interrupt, IsHeld, Nodes,
+    SCAN_PAGE, Scan, Server, Trace, cluster_of, without_scan,
 };
 use std::collections::BTreeSet;
 
@@ -138,4 +138,11 @@ pub fn used(nodes: &mut Nodes, keys: Vec<Key>, interrupt: &mut dyn Interrupt) ->
     let found: Vec<_> = answers.into_iter().map(|one| any_has(one, false)).collect::<Result<_, _>>()?;
     let keys = keys.into_iter().zip(found.chunks(TRACES.len()));
     Ok(keys.filter(|(_, found)| found.contains(&true)).map(|(key, _)| key).collect())
+}
+
+/// Those of `keys` that one of our runs holds, even one that leaves no trace.
+pub fn held(nodes: &mut Nodes, keys: Vec<Key>, interrupt: &mut dyn Interrupt) -> Result<Vec<Key>, Fault> {
+    let answers = nodes.ask_each(&keys.iter().map(IsHeld).collect::<Vec<_>>(), BootTime::NEVER, interrupt)?;
+    let if_held = |(key, answers)| any_has(answers, false).map(|is_held| is_held.then_some(key)).transpose();
+    keys.into_iter().zip(answers).filter_map(if_held).collect()
 }

@@ -266,6 +266,10 @@ impl RenewerThread {
                     lapsed = false;
                     retry.reset();
                     next = self.held.lease.renew_at;
+                    if nodes.is_reader() {
+                        // It gets no notifications.
+                        next = next.min(self.held.lease.since + LISTENS_WITHIN);
+                    }
                     if may_be_lost {
                         rest = BootTime::now() + after_false_alarm.pause();
                     } else {
@@ -351,6 +355,9 @@ impl RenewerThread {
             nodes.begin_with(request, self.held.lease.term_at, |index| self.forgotten.contains(&index));
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         let restored = |index: &usize| matches!(&round.answers[*index], Some(Ok(answer)) if answer.reply != Repaired::NotOurs);
+        if self.forgotten.iter().any(restored) {
+            self.beginning.repeat();
+        }
         self.forgotten.retain(|index| !restored(index));
         Ok(())
     }

@@ -48,10 +48,10 @@ pub use interrupt::{Interrupt, Interrupted, Never, pause, pause_for};
 pub use nodes::{Answers, Nodes, Round};
 pub use requests::{
     Acquire, AwaitRelease, BATCH, Begin, Beginning, Busy, Expires, Extend, FOR_THE_LINE, Facts, FinishedTick,
-    Forget, Forgotten, Found, Freed, Grant, HandOver, HeldFor, Holders, INFO, Inspect, KeyNames, KeyState,
-    Leave, MEMBERS, NEEDED, OnGrant, Ownership, Pause, Paused, Place, Question, Rank, Reading, Release,
-    Repair, Repaired, Request, Resume, RunRecords, SCAN_PAGE, Scan, StopKind, StoppedTick, Trace, Turn,
-    Watcher, Woken, YesNoRequest, delete_lock, erase, put_back, request_stop, ring, run_alone,
+    Forget, Forgotten, Found, Freed, Grant, HandOver, HeldFor, Holders, INFO, Inspect, IsHeld, KeyNames,
+    KeyState, Leave, MEMBERS, NEEDED, OnGrant, Ownership, Pause, Paused, Place, Question, Rank, Reading,
+    Release, Repair, Repaired, Request, Resume, RunRecords, SCAN_PAGE, Scan, StopKind, StoppedTick, Trace,
+    Turn, Watcher, Woken, YesNoRequest, delete_lock, erase, put_back, request_stop, ring, run_alone,
 };
 pub use sentinel::Sentinels;
 pub use topology::{TRY_WAIT, cluster_of, without_scan};

@@ -5,7 +5,7 @@ use super::search::list;
 use crate::clock::BootTime;
 use crate::config::MOST_SLOTS;
 use crate::lease::{Holder, Key, Occupant, Pattern, SideKey};
-use crate::lock::{read_each, used};
+use crate::lock::{held, read_each, used};
 use crate::node::{BATCH, Denied, Fault, FaultKind, Interrupt, KeyState, Nodes, Reading};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -19,7 +19,16 @@ const MOST_PROBED: usize = 100;
 /// The slots of so many locks fit in one round trip.
 const PROBED_AT_ONCE: usize = 7;
 
-const LAST_RUN: Reading<'static> = Reading { side_keys: &[SideKey::Last], all_runs: false };
+const LAST_RUN: Reading<'static> = Reading { side_keys: &[SideKey::Last, SideKey::Runs], all_runs: false };
+
+/// Which slots of a lock count.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Counting {
+    /// As many as its newest run says, and at least those that are held.
+    Present,
+    /// Also those in which an earlier run is recorded.
+    Recorded,
+}
 
 /// What one slot tells of its lock.
 #[derive(Clone, Copy, Default)]
@@ -33,6 +42,7 @@ impl Told {
     fn by(found: &KeyState) -> Self {
         let job = if let Occupant::Run(holder) = &found.busy.occupant { Some(holder) } else { None };
         let runs = job.into_iter().chain(found.last.as_ref().map(|last| &last.holder));
+        let runs = runs.chain(found.history.ends_unfinished().map(|start| &start.holder));
         let run = runs.min_by_key(|run| run.slots.is_none()).map(|run: &Holder| (run.since(), run.slots));
         Self { is_held: found.busy.occupant.holder().is_some(), run }
     }
@@ -63,14 +73,18 @@ fn read(
 /// The number of slots, if `key` is the first of several. It only serves a hint, so it gets half a second in all.
 pub(super) fn first_of_slots(client: &mut Client, key: &Key) -> Option<u32> {
     let limit = BootTime::now() + Duration::from_millis(500);
-    let counts = || counts(&mut client.nodes, std::slice::from_ref(key), limit, &mut client.signals).ok();
+    let counts = || {
+        counts(&mut client.nodes, std::slice::from_ref(key), Counting::Present, limit, &mut client.signals)
+            .ok()
+    };
     (*key == key.without_slot()).then(counts)??.pop().filter(|count| *count > 1)
 }
 
-/// How many slots each of the locks has now: as many as its newest run says, and at least those that are held.
+/// How many slots each of the locks has.
 pub(super) fn counts(
     nodes: &mut Nodes,
     locks: &[Key],
+    counting: Counting,
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Vec<u32>, Fault> {
@@ -85,7 +99,7 @@ pub(super) fn counts(
             }
         }
         if slots.is_empty() {
-            return Ok(known.iter().map(|told| count(told)).collect());
+            return Ok(known.iter().map(|told| count(told, counting)).collect());
         }
         for (at, told) in owners.into_iter().zip(read(nodes, &slots, limit, interrupt)?) {
             // A further slot may lie on a server of a cluster that is down.
@@ -96,14 +110,16 @@ pub(super) fn counts(
 }
 
 /// `slots` begins with the first.
-fn count(slots: &[Told]) -> u32 {
+fn count(slots: &[Told], counting: Counting) -> u32 {
     let last =
         |is: fn(&Told) -> bool| (1..).zip(slots).filter(|(_, slot)| is(slot)).last().map_or(1, |(at, _)| at);
     let run = |(number, slot): (u32, &Told)| {
         slot.run.map(|(since, count)| (since, count.or((number == 1).then_some(1))))
     };
     let newest = (1..).zip(slots).filter_map(run).max().and_then(|(_, count)| count);
-    newest.unwrap_or_else(|| last(|slot| slot.run.is_some())).clamp(last(|slot| slot.is_held), MOST_SLOTS)
+    let recorded = last(|slot| slot.run.is_some());
+    let least = if counting == Counting::Recorded { recorded } else { 1 };
+    newest.unwrap_or(recorded).max(least).clamp(last(|slot| slot.is_held), MOST_SLOTS)
 }
 
 /// The `exact` and the `listed` keys, and every slot in which a job of their locks may start. A search has already shown
@@ -118,6 +134,13 @@ pub(super) fn with_all_slots(
     let mut keys: Vec<_> = exact.iter().cloned().collect();
     let mut told = read(nodes, &keys, BootTime::NEVER, interrupt)?;
     let mut further = further_slots(nodes, exact, interrupt)?;
+    // A job with `--no-trace` shows only while it holds a slot.
+    let is_untraced = |told: &Result<Told, Fault>| told.as_ref().is_ok_and(|told| told.run.is_none());
+    let untraced =
+        keys.iter().zip(&told).filter(|(key, told)| is_untraced(told) && **key == key.without_slot());
+    for locks in untraced.map(|(key, _)| key).collect::<Vec<_>>().chunks(2 * PROBED_AT_ONCE) {
+        further.extend(held(nodes, all_further(locks), interrupt)?);
+    }
     further.extend(listed);
     keys.extend(further.difference(exact).cloned());
     told.extend(read(nodes, &keys[exact.len()..], BootTime::NEVER, interrupt)?);
@@ -149,8 +172,12 @@ fn further_slots(
     }
     let mut found = BTreeSet::new();
     for locks in locks.chunks(PROBED_AT_ONCE) {
-        let slots = locks.iter().flat_map(|lock| (2..=MOST_SLOTS).map(|number| lock.slot(number)));
-        found.extend(used(nodes, slots.collect(), interrupt)?);
+        found.extend(used(nodes, all_further(locks), interrupt)?);
     }
     Ok(found)
+}
+
+/// Every slot but the first that these locks may have.
+fn all_further(locks: &[&Key]) -> Vec<Key> {
+    locks.iter().flat_map(|lock| (2..=MOST_SLOTS).map(|number| lock.slot(number))).collect()
 }

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal::{SIGSEGV, SIGTERM};
 use serde_json::Value;
 
 use crate::lock::schedules::pass;
-use crate::support::jobs::{KEY, holding, raw, sh};
+use crate::support::jobs::{KEY, SLEEPS, holding, raw, sh};
 use crate::support::{Outcome, Run, Server, tools};
 
 fn status(server: &Server, args: &[&str]) -> Outcome {
@@ -75,6 +75,28 @@ fn the_slots_of_a_lock_are_monitored_as_one_lock() {
     run("1", "true").finish().expect_status(0);
     status(&server, &["--failed"]).expect_status(0);
     status(&server, &["--failed", "--max-age", "1h", KEY]).expect_status(0);
+}
+
+#[test]
+fn a_named_lock_is_judged_by_all_its_slots_even_if_its_newest_run_had_one() {
+    let server = Server::start();
+    let mut long = sh(&server, &["--slots", "2"], SLEEPS).env("REDLOCK_RUN_SLOT", "2").spawn();
+    long.job();
+    sh(&server, &["--once-per", "1h"], "true").finish().expect_status(0);
+    long.signal(SIGTERM);
+    long.finish().any_output().expect_signal(SIGTERM);
+    status(&server, &["--failed", KEY]).stdout_contains("job: last run interrupted").expect_status(1);
+    status(&server, &["--metrics", KEY]).stdout_contains("failed{lock=\"job\"} 1").expect_status(0);
+    status(&server, &["--history", "--failed", KEY]).stdout_contains("interrupted").expect_status(0);
+    status(&server, &["--overdue", KEY]).expect_status(0);
+}
+
+#[test]
+fn beside_a_pattern_a_name_that_no_lock_can_have_is_refused() {
+    let server = Server::start();
+    for name in ["nightly ", ""] {
+        status(&server, &["--failed", "db-*", name]).stderr_contains("--key").expect_status(64);
+    }
 }
 
 #[test]

@@ -248,10 +248,12 @@ fn watch_has_a_clock_and_steady_columns_and_ends_with_q() {
 #[test]
 fn watch_fits_the_height_of_the_window_and_leaves_the_terminal_as_it_was() {
     let fleet = Fleet::new();
-    for key in ["q", "\x03"] {
+    for key in ["q", "\x03", "\x1c"] {
         let mut bash = Bash::start(&fleet.server);
         bash.pty.resize(10, 80);
-        bash.type_line("sh -c 'trap : INT; redlock-run status --watch; echo over; sleep 600'");
+        bash.type_line(
+            "sh -c 'trap : INT QUIT; ulimit -c 0; redlock-run status --watch; echo over; sleep 600'",
+        );
         bash.pty.read_until("and 10 more lines");
         let echoes =
             |bash: &Bash| bash.pty.modes().local_flags.contains(LocalFlags::ECHO | LocalFlags::ICANON);

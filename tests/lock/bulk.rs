@@ -6,7 +6,8 @@ use crate::support::cluster::Cluster;
 use crate::support::far::Far;
 use crate::support::flavour::Flavour;
 use crate::support::pty::Pty;
-use crate::support::{Mode, Outcome, Proxy, Run, Server};
+use crate::support::wait::SOON;
+use crate::support::{Mode, Outcome, Proxy, Run, Server, wait_until};
 
 /// Copies the records of one run to the locks `job-1` to `job-COUNT`.
 pub(super) fn fleet(server: &Server, count: usize) {
@@ -60,6 +61,16 @@ fn a_long_listing_is_whole_and_in_order_and_keeps_its_status() {
     assert!(listed.stdout_text().lines().map(|line| line.split('\t').next()).is_sorted());
     assert_lines(listed, 2500);
     at(&server.url(), &["status", "--failed"]).stdout_contains("job-1: ").expect_status(1);
+    assert_lines(at(&server.url(), &["status", "--history"]), 2501);
+    at(&server.url(), &["status", "--history", "--failed"]).stdout_contains("job-1\texit 1").expect_status(0);
+    // The samples of a gauge must stand together.
+    let metrics = at(&server.url(), &["status", "--metrics"]).stdout_text();
+    let samples = metrics.lines().filter_map(|line| Some(line.split_once('{')?.0)).collect::<Vec<_>>();
+    let lengths: Vec<_> = samples.chunk_by(|one, next| one == next).map(<[_]>::len).collect();
+    assert!(lengths.len() > 5 && lengths.iter().all(|length| *length == 2500), "{lengths:?}");
+    let status = Run::without_url(["status"]).env("REDLOCK_RUN_URL", server.url());
+    let table = Pty::spawn(status.into_command()).read_until("job-999 ");
+    assert_eq!((table.matches("LAST RUN").count(), table.matches("idle").count()), (1, 2499));
 }
 
 #[test]
@@ -100,7 +111,7 @@ fn watching_seldom_looks_for_new_names() {
     let mut watch = Run::without_url(["status", "--watch", "--url", &far.url()]).spawn();
     watch.wait_for_stdout("job-99\t");
     let scans = server.redis.calls("scan");
-    crate::support::wait_until("two more frames", Duration::from_secs(20), || {
+    wait_until("two more frames", Duration::from_secs(20), || {
         watch.stdout_so_far().matches("job-99\t").count() >= 3
     });
     assert_eq!(server.redis.calls("scan"), scans);
@@ -166,4 +177,28 @@ fn a_thousand_slots_are_searched_within_the_wait() {
     far.round_trips();
     run("0").stdout("777\n").expect_status(0);
     assert!(far.round_trips() < 12);
+}
+
+#[test]
+fn of_the_waiters_for_a_thousand_slots_only_the_first_searches_in_one_pipeline() {
+    let server = Server::start();
+    Run::on(&server, ["acquire", "--ttl", "10m", "few"]).finish().any_output().expect_status(0);
+    let hold = "local value = redis.call('GET', 'few') for n = 2, 1000 do redis.call('SET', 'few:slot:' .. n, value, 'EX', 600) end";
+    server.redis.send(&["EVAL", hold, "0"]);
+    let far = Far::from(&server.socket());
+    let waiter =
+        |url: &str| Run::without_url(["-q", "--url", url, "--slots", "1000", "-k", "few", "true"]).spawn();
+    let _first = waiter(&far.url());
+    wait_until("the first waits", SOON, || server.waiters() == 1);
+    let _others = [0; 3].map(|_| waiter(&server.url()));
+    wait_until("all wait", SOON, || server.waiters() == 4);
+    let searches = || server.redis.calls("pttl") / 1000;
+    let start = searches();
+    wait_until("a search", SOON, || searches() > start);
+    let (before, _) = (searches(), far.round_trips());
+    wait_until("three more searches", SOON, || searches() >= before + 3);
+    // Each takes the first waiter four: its wait, an attempt at the line, a look at all slots, and an attempt at the one
+    // that expires first. With searches of the others there would be fewer.
+    let trips = far.round_trips();
+    assert!((2 * 4..=4 * 4).contains(&trips), "{trips} round trips");
 }

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal::SIGTERM;
 use super::bulk::{at, fleet};
 use crate::support::far::Far;
 use crate::support::flavour::Flavour;
-use crate::support::jobs::{Gate, KEY, holding, sh};
+use crate::support::jobs::{Gate, KEY, SLEEPS, holding, sh};
 use crate::support::wait::SOON;
 use crate::support::{Outcome, Run, Server, wait_until};
 
@@ -201,10 +201,40 @@ fn a_node_that_misses_resume_is_named_and_its_pause_is_shown() {
     at(&urls, &["resume", KEY]).stderr_contains(&socket.display().to_string()).expect_status(69);
     at(&urls, &["pause", "other"]).any_output().expect_status(0);
     std::fs::rename(&hidden, &socket).expect("a socket");
-    at(&urls, &["status", "--json", "jo*"]).stdout_contains(r#""paused":true"#).expect_status(0);
+    let shown =
+        at(&urls, &["status", "--json", KEY]).stdout_contains(r#""paused":true,"partly_paused":true"#);
+    shown.stderr_contains("lock 'job' is paused on too few servers").expect_status(1);
+    let metrics = at(&urls, &["status", "--metrics"]).stdout_contains("partly_paused{lock=\"job\"} 1\n");
+    metrics.any_output().expect_status(0);
     at(&urls, &["-n", "-k", KEY, "true"]).expect_status(0);
     at(&urls, &["resume", KEY]).stderr_contains("resumed job 'job'").expect_status(0);
     assert!(!servers[2].redis.exists(KEY));
+}
+
+#[test]
+fn a_pause_on_one_node_does_not_hide_the_job_that_another_has() {
+    let mut servers: Vec<_> = (0..3).map(|_| Server::start()).collect();
+    let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+    succeed(&servers[2], "pause --note long-enough-to-outweigh-the-value-of-the-run job");
+    let mut run = sh(&servers[0], &["--ttl", "5m"], SLEEPS).env("REDLOCK_RUN_URL", &urls).spawn();
+    run.job();
+    servers[1].kill();
+    let shown = at(&urls, &["status", "--json", KEY]).stdout_contains(r#""program":"sh""#);
+    shown.stdout_contains(r#""paused":false,"partly_paused":true"#).any_output().expect_status(0);
+}
+
+#[test]
+fn a_job_that_leaves_no_trace_is_waited_for_in_each_slot() {
+    let server = Server::start();
+    let _run = holding(&server, &["--no-trace", "--slots", "3"]);
+    server.redis.send(&["RENAME", KEY, "job:slot:3"]);
+    run(&server, "pause -w 0 job").stderr_contains("job:slot:3 (running").expect_status(75);
+    let many = (0..101).map(|number| format!("other-{number}")).collect::<Vec<_>>().join(" ");
+    run(&server, &format!("pause -w 0 job {many}")).stderr_contains("job:slot:3 (running").expect_status(75);
+    // Another application's key is no slot.
+    server.redis.send(&["SET", "table:slot:3", "taken"]);
+    server.redis.send(&["RPUSH", "table:slot:4", "guest"]);
+    succeed(&server, "pause -w 0 table");
 }
 
 #[test]

@@ -277,3 +277,39 @@ fn under_the_token_of_acquire_a_nested_run_leaves_the_signal_to_its_outer_run() 
     stop(&server, &["-w", "1500ms", KEY]).finish().any_output().expect_status(75);
     assert_eq!(run.stderr_so_far().matches("as requested").count(), 1, "{}", run.stderr_so_far());
 }
+
+#[test]
+fn the_runs_under_a_token_that_was_released_are_stopped_too() {
+    let server = Server::start();
+    let start = under_acquire(&server);
+    let token = value(&server)[10..46].to_owned();
+    let mut runs = [start(SLEEPS), start(SLEEPS)];
+    Run::on(&server, ["release", "--token", &token, KEY]).finish().any_output().expect_status(0);
+    stop(&server, &[KEY]).finish().stderr_contains("the 2 runs").expect_status(0);
+    for run in &mut runs {
+        run.finish().any_output().expect_signal(SIGTERM);
+    }
+    assert!(!server.redis.exists(KEY));
+}
+
+#[test]
+fn stop_waits_for_the_nested_runs_that_outlive_their_outer_run() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    let script = "setsid redlock-run -k job --ttl 1s --kill-after 0 -c \"trap '' TERM; sleep 600\" >&- 2>&- & exec sleep 601";
+    let mut outer = sh(&server, &["--ttl", "1s"], script).in_dir(dir.path()).spawn();
+    dir.all("sleep", 2);
+    stop(&server, &["-w", "2s", KEY]).finish().stderr_contains("it still runs").expect_status(75);
+    outer.finish().any_output().expect_signal(SIGTERM);
+    // The record of the outer run is older than this request.
+    stop(&server, &["--force", KEY]).finish().stderr_contains("the lock was given up").expect_status(0);
+    assert!(!server.redis.exists(KEY));
+}
+
+#[test]
+fn a_reader_with_a_long_lease_hears_it_within_five_seconds() {
+    let server = Server::start();
+    let _run = holding(&server, &["--shared", "--ttl", "10m"]);
+    let first = value(&server);
+    wait_until("its first renewal", SOON, || value(&server) != first);
+    stop(&server, &["-w", "7s", KEY]).finish().stderr_contains("their shares are gone").expect_status(0);
+}

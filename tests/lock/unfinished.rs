@@ -287,3 +287,67 @@ fn a_success_is_still_known_after_a_failure_of_an_older_release() {
     server.redis.send(&["SET", "job:last", &old]);
     status(&server, &["--max-age", "1h", KEY]).expect_status(0);
 }
+
+/// Nobody knows when the run died, so a run in another slot may have ended before that.
+#[test]
+fn with_slots_only_a_later_run_in_the_same_slot_makes_up_for_a_run_without_an_end() {
+    let server = Server::start();
+    let long = begun(&server, sh(&server, &["--slots", "2"], SLEEPS));
+    sh(&server, &["--slots", "2"], "true").finish().expect_status(0);
+    long.lose_host();
+    server.redis.send(&["DEL", KEY]);
+    status(&server, &["--failed"]).stdout_contains("job: last run no end").expect_status(1);
+    sh(&server, &["--slots", "2"], "true").finish().expect_status(0);
+    status(&server, &["--failed"]).expect_status(0);
+}
+
+#[test]
+fn a_first_run_that_outlasts_max_age_is_reported() {
+    let server = Server::start();
+    let _run = begun(&server, sh(&server, &[], SLEEPS));
+    status(&server, &["--max-age", "1h"]).expect_status(0);
+    pass(&server, KEY, 61);
+    status(&server, &["--max-age", "1h"])
+        .stdout_contains("no success is known; running for 1h1m")
+        .expect_status(1);
+}
+
+#[test]
+fn a_node_that_gets_the_lock_back_gets_the_start_of_its_run_too() {
+    let nodes = [(); 3].map(|()| Server::start());
+    let urls = nodes.each_ref().map(Server::url).join(" ");
+    let _run = begun(&nodes[0], sh(&nodes[0], &["--ttl", "3s"], SLEEPS).env("REDLOCK_RUN_URL", urls));
+    for node in &nodes {
+        wait_until("all nodes have the start", SOON, || nodes.iter().all(|node| starts(node) == 1));
+        node.redis.send(&["FLUSHALL"]);
+    }
+    wait_until("the last node has it again", SOON, || starts(&nodes[2]) == 1);
+}
+
+#[test]
+fn a_check_is_refused_to_a_user_who_may_not_read_the_last_run() {
+    if !Flavour::Redis6_0.needed_to("have users") {
+        return;
+    }
+    let server = Server::start();
+    sh(&server, &[], "false").finish().expect_status(1);
+    server.redis.send(&[
+        "ACL",
+        "SETUSER",
+        "viewer",
+        "on",
+        ">S3cret",
+        "+@all",
+        "~job",
+        "~job:fence",
+        "~job:tick",
+    ]);
+    for check in [&["--failed"][..], &["--max-age", "1h"], &["--failed", "--overdue"]] {
+        let status = Run::on(&server, [&["status", "--user", "viewer"], check].concat());
+        status
+            .env("REDLOCK_RUN_PASSWORD", "S3cret")
+            .finish()
+            .stderr_contains("ACL SETUSER")
+            .expect_status(77);
+    }
+}

@@ -46,6 +46,7 @@ fn the_alerts_fire_for_what_is_wrong_and_for_nothing_else() {
         let (name, value) = sample.rsplit_once(' ').expect("a value");
         let _ = write!(series, "{{series: '{name}', values: '{value}+0x800'}}, ");
     }
+    series += r#"{series: 'redlock_run_partly_paused{lock="split"}', values: '1+0x40 0+0x760'}, "#;
     // The file is written every minute for an hour.
     series += r#"{series: 'node_textfile_mtime_seconds{file="/x/redlock-run.prom"}', values: '0+60x60 3600+0x740'}"#;
     let firing = |time: &str, alerts: &[&str]| {
@@ -61,7 +62,7 @@ fn the_alerts_fire_for_what_is_wrong_and_for_nothing_else() {
         "rule_files: ['{}']\ntests:\n- {{interval: 1m, input_series: [{series}], promql_expr_test: [{}, {}]}}\n\
          - {{interval: 1m, promql_expr_test: [{}]}}\n",
         example("prometheus/alerts.yml").display(),
-        firing("30m", &at_once),
+        firing("30m", &[&at_once[..], &[r#""JobPartlyPaused", lock="split""#]].concat()),
         firing("13h", &later),
         firing("10m", &without_metrics),
     );

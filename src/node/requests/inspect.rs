@@ -47,6 +47,11 @@ impl Busy {
         self.occupant.holder().is_some() && String::from_utf8_lossy(&self.value).contains(r#","stop":true"#)
     }
 
+    /// Whether `acquire` has given its token back, so that only the runs that had joined it hold the lock.
+    pub fn is_left_to_runs(&self) -> bool {
+        String::from_utf8_lossy(&self.value).contains(r#","released":true"#)
+    }
+
     /// Reads the three parts in which scripts describe the key.
     pub(super) fn read(kind: &Value, pttl: i64, value: &[u8]) -> Result<Self, Fault> {
         let expires_in = left(pttl);
@@ -98,6 +103,7 @@ impl Request for Inspect<'_> {
             waiting: line.as_sequence().map(entries),
             history: History::read(&text(runs)?, busy.occupant.holder(), last.as_ref()),
             busy,
+            is_partly_paused: false,
             last,
             tick: serde_json::from_str(&text(tick)?).ok(),
             newest: serde_json::from_str(&text(newest)?).ok(),
@@ -115,6 +121,8 @@ impl Request for Inspect<'_> {
 #[derive(Clone, Debug)]
 pub struct KeyState {
     pub busy: Busy,
+    /// Some nodes have a pause, but too few are known to have it to keep runs out.
+    pub is_partly_paused: bool,
     /// The lock's last completed run.
     pub last: Option<Record>,
     /// Its last runs, with and without an end.

@@ -2,7 +2,7 @@
 
 use super::script::KeyNames;
 use super::{Request, TO_INSPECT, left, parse};
-use crate::lease::{Key, Pattern, SideKey};
+use crate::lease::{Key, Pattern, SideKey, Token};
 use crate::node::fault::Fault;
 use redis::{Cmd, Value};
 use std::time::Duration;
@@ -125,6 +125,28 @@ impl Request for Trace<'_> {
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
         (self.key, TO_INSPECT)
+    }
+}
+
+/// Whether a key begins as the value of our locks does, up to the end of the first token.
+pub struct IsHeld<'a>(pub &'a Key);
+
+impl Request for IsHeld<'_> {
+    type Reply = bool;
+    const BATCH: usize = SMALL_BATCH;
+
+    fn pack(&self, _: usize, _: &KeyNames) -> Cmd {
+        redis::cmd("GETRANGE").arg(self.0.as_bytes()).arg(0).arg(45).take()
+    }
+
+    fn read(&self, reply: Value) -> Result<bool, Fault> {
+        let text = parse::<Option<Vec<u8>>>(reply)?.unwrap_or_default();
+        let token = text.strip_prefix(br#"{"token":""#).and_then(|token| str::from_utf8(token).ok());
+        Ok(token.and_then(Token::parse).is_some())
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.0, TO_INSPECT)
     }
 }
 

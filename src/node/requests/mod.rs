@@ -33,7 +33,7 @@ pub(in crate::node) use inspect::may_use;
 pub use inspect::{Busy, Inspect, KeyState, MEMBERS, Reading};
 pub use intervene::{Holders, StopKind, delete_lock, request_stop};
 pub use line::{FOR_THE_LINE, Leave, OnGrant, Place, Rank, Turn, Watcher, ring};
-pub use listing::{Beginning, Expires, Found, HeldFor, SCAN_PAGE, Scan, Trace};
+pub use listing::{Beginning, Expires, Found, HeldFor, IsHeld, SCAN_PAGE, Scan, Trace};
 pub use pause::{Forget, Forgotten, Pause, Paused, Resume};
 pub use release::{FinishedTick, Freed, Release, RunRecords, StoppedTick};
 pub use script::KeyNames;

@@ -14,8 +14,8 @@ local WAKE_LIFE, FENCE_LIFE, RECORD_LIFE = 1000, 604800000, 3024000000
 local FULL = 60000
 -- `redlock-run stop` appends this to the value. A note cannot match it, because JSON escapes its quotes.
 local STOP = ',"stop":true'
--- A lock that `redlock-run acquire` has taken has this in its value.
-local OF_ACQUIRE = '"program":"redlock-run acquire"'
+-- A lock that `redlock-run acquire` has taken has the first in its value, and the second once only runs are left in it.
+local OF_ACQUIRE, RELEASED = '"program":"redlock-run acquire"', ',"released":true'
 
 -- Returns the type of a key, and its text up to the byte `last`; '' unless it is a string.
 local function read(name, last)

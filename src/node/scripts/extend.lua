@@ -18,6 +18,7 @@ local request = facts:find(STOP .. ',"force":true', 1, true) and ' force' or fac
 -- An outer run ends us with its own job, but `acquire` has none. The token of a run is a UUID of version 4.
 for one in outer_tokens:gmatch('%S+') do
   local place = find(one) or tokens:find(' ' .. one .. ':', 1, true)
-  if place and one:sub(15, 15) == '4' and (place > 1 or not facts:find(OF_ACQUIRE, 1, true)) then request = '' end
+  local is_acquire = place == 1 and facts:find(OF_ACQUIRE, 1, true) and not facts:find(RELEASED, 1, true)
+  if place and one:sub(15, 15) == '4' and not is_acquire then request = '' end
 end
 return (outer and 'shared' or 'ours') .. request

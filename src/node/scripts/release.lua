@@ -21,8 +21,15 @@ local following
 if is_last then
   following = first_in_line() or wake()
 elseif from then
-  -- A request to stop the runs under `acquire` ends with the last of them.
-  if not others:find(' %S') and facts:find(OF_ACQUIRE, 1, true) then facts = facts:gsub(STOP .. '.*', '}') end
+  local _, last = facts:find(OF_ACQUIRE, 1, true)
+  if last and not facts:find(RELEASED, 1, true) then
+    if from == 1 then
+      facts = facts:sub(1, last) .. RELEASED .. facts:sub(last + 1)
+    elseif not others:find(' %S') then
+      -- A request to stop the runs under `acquire` ends with the last of them.
+      facts = facts:gsub(STOP .. '.*', '}')
+    end
+  end
   redis.call('SET', K, '{"token":"' .. others:match('^(.-) *$') .. facts, 'KEEPTTL')
 end
 return {from and 'ours' or 'not ours', following or ''}

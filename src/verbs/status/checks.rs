@@ -21,8 +21,7 @@ impl Checks {
     /// Why the lock fails the checks, and then who holds it; empty if it passes. A named lock without records fails too.
     pub(super) fn problems(&self, lock: &Lock) -> Vec<String> {
         let (is_named, last_run) = (lock.is_named, lock.last_run());
-        let must_be_known = is_named || last_run.is_some();
-        let too_old = self.max_age.and_then(|max_age| too_old(lock, max_age, must_be_known));
+        let too_old = self.max_age.and_then(|max_age| too_old(lock, max_age));
         let failure = match last_run {
             Some(run) if run.is_failure() && (self.failed || too_old.is_some()) => {
                 Some(format!("last run {}", summary(run)))
@@ -39,8 +38,10 @@ impl Checks {
     }
 }
 
-fn too_old(lock: &Lock, max_age: Duration, must_be_known: bool) -> Option<String> {
+fn too_old(lock: &Lock, max_age: Duration) -> Option<String> {
     let Some(success) = lock.last_success() else {
+        let hangs = |slot: &State| !slot.found.history.running.is_empty() && slot.held_for() > Some(max_age);
+        let must_be_known = lock.is_named || lock.last_run().is_some() || lock.slots.iter().any(hangs);
         return must_be_known.then(|| "no success is known".to_owned());
     };
     let age = SystemTime::now().duration_since(success).unwrap_or_default();
@@ -48,12 +49,12 @@ fn too_old(lock: &Lock, max_age: Duration, must_be_known: bool) -> Option<String
 }
 
 fn overdue(lock: &Lock) -> Option<String> {
-    lock.slots.iter().find_map(|slot| match slot.due() {
+    match lock.slots.iter().find_map(State::due) {
         None => lock.is_named.then(|| "no scheduled run is known".to_owned()),
         Some(Due { is_missed: false, .. }) => None,
         Some(Due { what: Step::Start, at, .. }) => Some(format!("was due {}", when(at))),
         Some(Due { what: Step::End, at, .. }) => Some(format!("was due to end {}", when(at))),
-    })
+    }
 }
 
 /// `running for 5m12s by ci@runner-7 (pid 4211, deploy.sh)`, which helps to spot a hung job.

@@ -26,10 +26,17 @@ pub(super) struct Column {
 #[derive(Default)]
 pub(super) struct Grid {
     widest: Vec<usize>,
+    /// The headings above the rows that were drawn last.
+    headings: String,
 }
 
 impl Grid {
-    /// The headings and the rows. A column without any text is left out.
+    /// Begins another table, with columns as wide as before.
+    pub(super) fn begin(&mut self) {
+        self.headings.clear();
+    }
+
+    /// Further rows, below headings if they are the first or need wider columns. A column without any text is left out.
     pub(super) fn draw<const N: usize>(
         &mut self,
         screen: Screen,
@@ -54,8 +61,9 @@ impl Grid {
             }
             line.trim_end().to_owned() + "\n"
         };
-        line(&columns.each_ref().map(|column| Tone::Heading.of(column.heading)))
-            + &rows.iter().map(line).collect::<String>()
+        let headings = line(&columns.each_ref().map(|column| Tone::Heading.of(column.heading)));
+        let is_new = std::mem::replace(&mut self.headings, headings.clone()) != headings;
+        String::from_iter(is_new.then_some(headings)) + &rows.iter().map(line).collect::<String>()
     }
 
     fn widths<const N: usize>(&self, columns: &[Column; N], room: usize) -> [usize; N] {
@@ -92,6 +100,7 @@ mod tests {
 
     fn draw(grid: &mut Grid, width: usize, row: [&str; 3]) -> String {
         let screen = Screen { width, height: 24, has_colour: false };
+        grid.begin();
         grid.draw(screen, &COLUMNS, &[row.map(|text| text.to_owned().into())])
     }
 

@@ -35,6 +35,7 @@ struct Slot<'a> {
     next: Option<String>,
     overdue: bool,
     paused: bool,
+    partly_paused: bool,
     stopping: bool,
     /// The first in line first; null if the user may not see the line.
     waiting: Option<Vec<Waiter<'a>>>,
@@ -98,6 +99,7 @@ fn slot(state: &State, problems: &[String]) -> Result<String> {
         next: state.next().map(in_utc),
         overdue: state.is_overdue(),
         paused: state.is_paused(),
+        partly_paused: state.found.is_partly_paused,
         stopping: state.is_stopping(),
         waiting: state.waiting().map(|line| line.iter().map(waiter).collect()),
         shared: state.is_shared(),

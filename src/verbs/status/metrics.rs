@@ -5,7 +5,7 @@ use crate::child::signal_number;
 use crate::escape::reorders;
 use crate::exit_status::ExitStatus;
 use crate::lease::RunEnd;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
@@ -34,6 +34,11 @@ const GAUGES: &[(&str, &str, Of)] = &[
         Of::Slot(|slot| u32::try_from(slot.waiting()?.len()).ok().map(f64::from)),
     ),
     ("paused", "Whether it is paused.", Of::Slot(|slot| Some(slot.is_paused().into()))),
+    (
+        "partly_paused",
+        "Whether too few of the servers have its pause to keep runs out.",
+        Of::Slot(|slot| Some(slot.found.is_partly_paused.into())),
+    ),
     (
         "failed",
         "Whether its last run failed or has no end.",
@@ -67,28 +72,47 @@ const GAUGES: &[(&str, &str, Of)] = &[
     ),
 ];
 
-/// Unknown values are omitted.
-pub(super) fn text(locks: &[Lock]) -> String {
-    let mut text = String::new();
-    for (name, help, of) in GAUGES {
-        let mut samples: Vec<_> = match of {
-            Of::Slot(value) => {
-                let slots = locks.iter().flat_map(|lock| &lock.slots);
-                slots.filter_map(|slot| Some((&slot.key, value(slot)?))).collect()
+/// The values of many locks. They are kept until the end, since the samples of a gauge must stand together.
+#[derive(Default)]
+pub(super) struct Samples {
+    labels: Vec<Box<str>>,
+    /// For each gauge, a value for each label; NaN if it is unknown.
+    values: [Vec<f64>; GAUGES.len()],
+}
+
+impl Samples {
+    pub(super) fn add(&mut self, locks: &[Lock]) {
+        // A lock may have been named twice, and a slot beside its lock.
+        let mut places = BTreeMap::new();
+        for (at, (_, _, of)) in GAUGES.iter().enumerate() {
+            let samples: Vec<_> = match of {
+                Of::Slot(value) => {
+                    let slots = locks.iter().flat_map(|lock| &lock.slots);
+                    slots.filter_map(|slot| Some((&slot.key, value(slot)?))).collect()
+                }
+                Of::Lock(value) => locks.iter().filter_map(|lock| Some((&lock.key, value(lock)?))).collect(),
+            };
+            for (key, value) in samples {
+                let place = *places.entry(key).or_insert_with(|| {
+                    self.labels.push(label(key.as_bytes()).into());
+                    self.labels.len() - 1
+                });
+                self.values[at].resize(self.labels.len(), f64::NAN);
+                self.values[at][place] = value;
             }
-            Of::Lock(value) => locks.iter().filter_map(|lock| Some((&lock.key, value(lock)?))).collect(),
-        };
-        // A lock may have been named twice.
-        let mut known = BTreeSet::new();
-        samples.retain(|(key, _)| known.insert(*key));
-        if !samples.is_empty() {
-            let _ = writeln!(text, "# HELP redlock_run_{name} {help}\n# TYPE redlock_run_{name} gauge");
-        }
-        for (key, value) in samples {
-            let _ = writeln!(text, "redlock_run_{name}{{lock=\"{}\"}} {value}", label(key.as_bytes()));
         }
     }
-    text
+
+    /// Unknown values are omitted.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        GAUGES.iter().zip(&self.values).flat_map(|((name, help, _), values)| {
+            let heading = format!("# HELP redlock_run_{name} {help}\n# TYPE redlock_run_{name} gauge\n");
+            let known = self.labels.iter().zip(values).filter(|(_, value)| !value.is_nan());
+            let samples =
+                known.map(move |(label, value)| format!("redlock_run_{name}{{lock=\"{label}\"}} {value}\n"));
+            (!values.is_empty()).then_some(heading).into_iter().chain(samples)
+        })
+    }
 }
 
 fn seconds(time: SystemTime) -> Option<f64> {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `wanted` | selects the locks and reads them |
 //! | `state`, `run`, `overdue` | what is known of a lock, of a run, and of the next tick |
-//! | `view` | chooses among the following |
+//! | `view`, `page`, `remarks` | chooses among the following, joins their parts, and adds warnings |
 //! | `checks`, `metrics` | for monitoring |
 //! | `lines`, `json` | for scripts |
 //! | `table`, `detail`, `watch` | for people, on a terminal |
@@ -17,6 +17,8 @@ mod json;
 mod lines;
 mod metrics;
 mod overdue;
+mod page;
+mod remarks;
 mod run;
 mod screen;
 mod state;
@@ -30,13 +32,14 @@ use super::stdout::write;
 use crate::cli::StatusArgs;
 use crate::config;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::SideKey;
 use crate::messages;
 use crate::node::{Fault, Nodes};
 use crate::stderr::say;
 use anyhow::{Context, Result};
 use grid::Grid;
-use state::Lock;
+use page::{Extent, Page};
+use remarks::{Remarks, refusals};
+use screen::Screen;
 use std::io::ErrorKind;
 use view::{Form, View};
 use wanted::{Listed, Wanted};
@@ -44,6 +47,9 @@ use watch::Watch;
 
 /// How many locks of a long listing are read and shown at a time, which bounds its memory.
 const PART: usize = 2000;
+
+/// Text is written when so many bytes have come together.
+const BUFFER: usize = 64 * 1024;
 
 pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
     let (wanted, view) = (Wanted::new(args)?, View::new(args)?);
@@ -61,7 +67,7 @@ pub(super) fn status(args: &StatusArgs) -> Result<Ending> {
         listed,
         grid,
         was_answered: false,
-        has_warned: false,
+        said: Vec::new(),
     };
     loop {
         let shown = match status.show() {
@@ -91,7 +97,8 @@ struct Status<'a> {
     listed: Listed,
     grid: Grid,
     was_answered: bool,
-    has_warned: bool,
+    /// `--watch` makes each remark once.
+    said: Vec<String>,
 }
 
 struct Shown {
@@ -106,56 +113,65 @@ impl Status<'_> {
         // The window may have a new size.
         let (form, is_named) = (Form::new(self.args), self.wanted.is_named());
         let reading = self.view.reading(form, is_named && self.args.keys.len() == 1);
-        let chosen = self.wanted.choose(&mut self.nodes, &mut self.listed)?;
-        let size = if self.view.has_parts(form) && !is_named { PART } else { usize::MAX };
-        let mut shown = Shown { status: ExitStatus::Success, is_unread: false };
+        let chosen = self.wanted.choose(&mut self.nodes, &mut self.listed, self.view.counting())?;
+        let (extent, size) = match chosen.len() {
+            _ if is_named => (Extent::Named, usize::MAX),
+            0..=PART => (Extent::OnePart, PART),
+            _ => (Extent::SeveralParts, PART),
+        };
+        let (mut page, mut remarks) =
+            (Page::new(&self.view, form, extent, &mut self.grid), Remarks::default());
+        let watched =
+            if let (true, Form::Terminal(screen)) = (self.args.watch, form) { Some(screen) } else { None };
+        let mut output = Output { watched, text: String::new(), is_unread: false };
         for part in chosen.chunks(size).chain(chosen.is_empty().then_some(&[][..])) {
             let locks = self.wanted.read(&mut self.nodes, part, reading)?;
-            if let Some(fault) = self.view.needs().and_then(|side_key| refusal(&locks, side_key)) {
+            if let Some((_, fault)) = refusals(&locks).find(|(side_key, _)| self.view.needs(*side_key)) {
                 return Err(fault.clone().into());
             }
             if !std::mem::replace(&mut self.was_answered, true) && self.default_url {
                 messages::no_redis_named();
             }
-            if let Some(warning) = blind_spot(&locks).filter(|_| !self.has_warned) {
-                self.has_warned = true;
-                say(&warning);
-            }
-            let (mut text, status) = self.view.show(&locks, is_named, form, &mut self.grid)?;
-            if status != ExitStatus::Success {
-                shown.status = status;
-            }
-            if let (true, Form::Terminal(screen)) = (self.args.watch, form) {
-                text = watch::frame(screen, &text);
-            }
-            match write(text.as_bytes()) {
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => {
-                    return Ok(Shown { is_unread: true, ..shown });
-                }
-                written => written.context("cannot write to standard output")?,
-            }
-            if self.args.history {
-                view::tell_of_dropped_runs(&locks);
+            remarks.add(&locks);
+            output.add(&page.add(&locks)?, 0)?;
+            if output.is_unread {
+                return Ok(Shown { status: page.status, is_unread: true });
             }
         }
-        Ok(shown)
+        page.end().try_for_each(|line| output.add(&line, BUFFER))?;
+        output.finish()?;
+        for remark in remarks.texts(self.args.history) {
+            if !self.said.contains(&remark) {
+                say(&remark);
+                self.said.push(remark);
+            }
+        }
+        Ok(Shown { status: page.status, is_unread: output.is_unread })
     }
 }
 
-/// The fault, if the user may not read this side key of one of the locks.
-fn refusal(locks: &[Lock], side_key: SideKey) -> Option<&Fault> {
-    let mut refused = locks.iter().flat_map(|lock| &lock.slots).flat_map(|slot| &slot.found.refused);
-    refused.find(|(refused, _)| *refused == side_key).map(|(_, fault)| fault)
+/// Standard output.
+struct Output {
+    /// With `--watch` on a terminal, all text is one frame.
+    watched: Option<Screen>,
+    text: String,
+    is_unread: bool,
 }
 
-/// Why the answer may be too good.
-fn blind_spot(locks: &[Lock]) -> Option<String> {
-    let unseen = [
-        (SideKey::Last, "KEY:last, so failed runs"),
-        (SideKey::Runs, "KEY:runs, so runs whose host has died"),
-        (SideKey::Tick, "KEY:tick, so overdue runs"),
-    ];
-    let (fault, what) = unseen.iter().find_map(|(key, what)| Some((refusal(locks, *key)?, what)))?;
-    let hint = fault.hint.as_ref().map(|hint| format!("\n{}", messages::hint(hint)));
-    Some(format!("this user may not read {what} go unnoticed{}", hint.unwrap_or_default()))
+impl Output {
+    /// Writes `text`, unless no more than `room` bytes have come together.
+    fn add(&mut self, text: &str, room: usize) -> Result<()> {
+        self.text += text;
+        if self.watched.is_none() && self.text.len() > room { self.finish() } else { Ok(()) }
+    }
+
+    fn finish(&mut self) -> Result<()> {
+        let text = std::mem::take(&mut self.text);
+        let frame = self.watched.map(|screen| watch::frame(screen, &text));
+        match write(frame.unwrap_or(text).as_bytes()) {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => self.is_unread = true,
+            written => written.context("cannot write to standard output")?,
+        }
+        Ok(())
+    }
 }

@@ -37,11 +37,11 @@ impl Lock {
         runs
     }
 
-    /// The run by which monitoring judges the lock: a later one in any slot makes up for a failure.
+    /// The run by which monitoring judges the lock. A later one in any slot makes up for a failure; but for a run without
+    /// an end only one in its own slot, since the others may have ended while it still ran.
     pub(super) fn last_run(&self) -> Option<Run<'_>> {
         let ended = || self.slots.iter().filter_map(|slot| slot.found.last.as_ref());
         let unfinished = self.slots.iter().filter_map(State::unfinished).max_by_key(|run| run.fencing());
-        let unfinished = unfinished.filter(|run| ended().all(|record| record.fencing <= run.fencing()));
         unfinished.or_else(|| ended().max_by_key(|record| record.ended).map(Run::Ended))
     }
 
@@ -93,6 +93,11 @@ impl State {
 
     pub(super) fn is_paused(&self) -> bool {
         self.holder().is_some_and(|holder| holder.pause)
+    }
+
+    /// Whether a run may take it: a pause that too few nodes have keeps nobody out.
+    pub(super) fn is_open(&self) -> bool {
+        self.is_free() || self.is_paused() && self.found.is_partly_paused
     }
 
     pub(super) fn is_stopping(&self) -> bool {

@@ -71,6 +71,7 @@ fn occupancy(lock: &Lock, slot: &State) -> Cell {
                 if slot.is_overdue() { (Tone::Alarm, "overrunning") } else { (Tone::Plain, "running") };
             tone.of(format!("{word}{since} on {}", host(holder)))
         }
+        Occupant::Acquire(_) if slot.is_open() => Tone::Alarm.of("partly paused"),
         Occupant::Acquire(_) if slot.is_paused() => Tone::Notice.of(format!("paused {}", until())),
         Occupant::Acquire(_) => Tone::Notice.of(format!("acquired {}", until())),
         Occupant::Readers(_) if slot.is_stopping() => Tone::Notice.of(format!("stopping {}", readers(slot))),

@@ -9,7 +9,8 @@ use crate::lease::{Key, Pattern};
 use crate::lock::read_each;
 use crate::node::{BATCH, Fault, Never, Nodes, Reading};
 use crate::stderr::say;
-use crate::verbs::{search::list, slots};
+use crate::verbs::search::list;
+use crate::verbs::slots::{self, Counting};
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 
@@ -47,6 +48,11 @@ impl Wanted {
         }
         let slots = args.slots.as_deref().map(|slots| config::slots(Some(slots))).transpose()?;
         if args.keys.iter().any(is_pattern) {
+            for name in
+                args.keys.iter().filter(|name| !name.as_bytes().iter().any(|it| b"*?[\\".contains(it)))
+            {
+                config::existing_key(name)?;
+            }
             let patterns = args.keys.iter().map(|name| name.as_bytes().to_vec());
             return Ok(Self::Patterns(patterns.collect(), slots));
         }
@@ -75,9 +81,14 @@ impl Wanted {
     }
 
     /// Finds the locks and their slots.
-    pub(super) fn choose(&self, nodes: &mut Nodes, listed: &mut Listed) -> Result<Vec<Chosen>, Fault> {
+    pub(super) fn choose(
+        &self,
+        nodes: &mut Nodes,
+        listed: &mut Listed,
+        counting: Counting,
+    ) -> Result<Vec<Chosen>, Fault> {
         let (texts, given) = match self {
-            Self::Keys(keys, given) => return named(nodes, keys, *given),
+            Self::Keys(keys, given) => return named(nodes, keys, *given, counting),
             Self::Patterns(texts, given) => (texts, *given),
         };
         let mut locks = BTreeMap::new();
@@ -86,7 +97,7 @@ impl Wanted {
         }
         let exact = texts.iter().filter(|name| !name.iter().any(|byte| b"*?".contains(byte)));
         let exact: Vec<_> = exact.filter_map(|name| Key::new(name.clone()).ok()).collect();
-        for Chosen { key, slots, .. } in named(nodes, &exact, given)? {
+        for Chosen { key, slots, .. } in named(nodes, &exact, given, counting)? {
             let mut listed = locks.remove(&key).unwrap_or_default();
             listed.retain(|slot| !slots.contains(slot));
             locks.insert(key, [slots, listed].concat());
@@ -144,10 +155,15 @@ impl Listed {
 }
 
 /// Each key with the `given` number of slots, or else the number that the lock's runs have recorded.
-fn named(nodes: &mut Nodes, keys: &[Key], given: Option<u32>) -> Result<Vec<Chosen>, Fault> {
+fn named(
+    nodes: &mut Nodes,
+    keys: &[Key],
+    given: Option<u32>,
+    counting: Counting,
+) -> Result<Vec<Chosen>, Fault> {
     let must_count = |key: &Key| given.is_none() && *key == key.without_slot();
     let firsts: Vec<_> = keys.iter().filter(|key| must_count(key)).cloned().collect();
-    let mut counts = slots::counts(nodes, &firsts, BootTime::NEVER, &mut Never)?.into_iter();
+    let mut counts = slots::counts(nodes, &firsts, counting, BootTime::NEVER, &mut Never)?.into_iter();
     let chosen = |key: &Key| {
         let count = if must_count(key) { counts.next() } else { given };
         let slots = (1..=count.unwrap_or(1)).map(|number| key.slot(number)).collect();

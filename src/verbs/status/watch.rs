@@ -3,13 +3,18 @@
 use super::screen::{Screen, Tone, cut};
 use super::view::Form;
 use crate::calendar;
+use crate::child::inherited::was_ignored;
 use crate::clock::BootTime;
 use crate::stderr::say;
+use crate::threads::spawn_quiet;
 use crate::verbs::stdout::write;
 use anyhow::{Context, Result};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, Termios, tcgetattr, tcsetattr};
 use nix::unistd::{getpgrp, read, tcgetpgrp};
+use signal_hook::consts::{SIGHUP, SIGQUIT, SIGTERM};
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::emulate_default_handler;
 use std::io::stdin;
 use std::os::fd::AsFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -85,7 +90,7 @@ impl Watch {
         if !modes.local_flags.contains(LocalFlags::ICANON) {
             return true;
         }
-        self.modes.get_or_insert_with(|| modes.clone());
+        self.modes.get_or_insert_with(|| restored_before_death(modes.clone()));
         modes.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHO);
         modes.control_chars[SpecialCharacterIndices::VMIN as usize] = 0;
         modes.control_chars[SpecialCharacterIndices::VTIME as usize] = 0;
@@ -95,9 +100,26 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        if let Some(modes) = self.modes.as_ref().filter(|_| is_in_foreground()) {
-            let _ = tcsetattr(stdin(), SetArg::TCSANOW, modes);
+        self.modes.as_ref().inspect(|modes| restore(modes));
+    }
+}
+
+/// Returns `modes`, and sets them again before a signal ends this process.
+fn restored_before_death(modes: Termios) -> Termios {
+    let signals = Signals::new([SIGHUP, SIGQUIT, SIGTERM].into_iter().filter(|signal| !was_ignored(*signal)));
+    let kept = modes.clone();
+    let _ = spawn_quiet("modes", move || {
+        if let Some(signal) = signals.ok().and_then(|mut signals| signals.forever().next()) {
+            restore(&kept);
+            let _ = emulate_default_handler(signal);
         }
+    });
+    modes
+}
+
+fn restore(modes: &Termios) {
+    if is_in_foreground() {
+        let _ = tcsetattr(stdin(), SetArg::TCSANOW, modes);
     }
 }
 

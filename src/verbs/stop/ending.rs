@@ -2,9 +2,9 @@
 
 use super::{Stop, Target};
 use crate::exit_status::ExitStatus;
-use crate::lease::{Occupant, RunEnd, SideKey};
+use crate::lease::{Occupant, RunEnd};
 use crate::messages::{held_by, how_it_ended};
-use crate::node::Fault;
+use crate::node::KeyState;
 
 impl Stop<'_> {
     /// Says what is known, and returns the status.
@@ -13,11 +13,11 @@ impl Stop<'_> {
     /// |---|---|---|
     /// | its end | it has ended | 0 |
     /// | that it lost its lock; or only its start | it may still run | 79 |
-    /// | nothing (`--no-trace`, an older release) | the lock was given up | 0 |
-    pub(super) fn tell_ending(&mut self, target: &Target) -> Result<ExitStatus, Fault> {
-        let found = self.inspect(&target.key, &[SideKey::Last, SideKey::Runs])?;
+    /// | nothing (`--no-trace`, an older release, a reader, a nested run) | the lock was given up | 0 |
+    pub(super) fn tell_ending(&self, target: &Target, found: &KeyState) -> ExitStatus {
         let (run, after, history) = (target.holder.run(), self.elapsed(), &found.history);
         let end = history.ended.iter().find(|record| record.holder.run() == run).map(|record| &record.end);
+        let end = end.filter(|_| !target.has_record);
         let has_begun =
             history.running.iter().chain(&history.unfinished).any(|start| start.holder.run() == run);
         let holder = found.busy.occupant.holder();
@@ -28,7 +28,7 @@ impl Stop<'_> {
         };
         let (text, status) = match end {
             None if target.holder.is_readers() => {
-                (format!("their shares were given up after {after}"), ExitStatus::Success)
+                (format!("their shares are gone after {after}"), ExitStatus::Success)
             }
             None if !target.joined.is_empty() && holder.is_some_and(|holder| holder.run() == run) => {
                 let who = if target.joined.len() == 1 { "it" } else { "they" };
@@ -46,6 +46,6 @@ impl Stop<'_> {
             None => (format!("the lock was given up after {after}"), ExitStatus::Success),
         };
         self.tell(target, &text);
-        Ok(status)
+        status
     }
 }

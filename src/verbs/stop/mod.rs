@@ -15,10 +15,10 @@ use crate::config;
 use crate::duration::show;
 use crate::escape::escape;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::lease::{Backoff, Holder, Key, SideKey, Token};
+use crate::lease::{Backoff, Holder, Key, Occupant, SideKey, Token, holders_token};
 use crate::lock::{Asked, ask_to_stop, inspect, retrying};
 use crate::messages::{argument, hint};
-use crate::node::{Fault, KeyState, StopKind, pause};
+use crate::node::{Busy, Fault, KeyState, StopKind, pause};
 use crate::stderr::say;
 use anyhow::Result;
 use std::time::Duration;
@@ -50,12 +50,20 @@ struct Target {
     holder: Holder,
     /// For a lock of `acquire` or of readers: the tokens of the runs.
     joined: Vec<Token>,
+    /// The outermost run had ended before `stop` began, so its record says nothing about the nested ones.
+    has_record: bool,
     was_asked: bool,
     /// When Redis last said that it still runs.
     answered: BootTime,
 }
 
 impl Target {
+    /// The token of a nested run that goes on holding the lock after this one has left it.
+    fn nested_run(&self, lock: &Busy) -> Option<Token> {
+        let is_same = matches!(&lock.occupant, Occupant::Run(holder) if holder.run() == self.holder.run());
+        holders_token(&lock.value).filter(|token| is_same && *token != self.token)
+    }
+
     fn describe(&self) -> String {
         match self.joined.len() {
             0 => self.holder.describe(),
@@ -110,8 +118,12 @@ impl Stop<'_> {
             for mut target in targets {
                 if self.ask(&mut target)? { &mut ended } else { &mut running }.push(target);
             }
-            for target in &ended {
-                statuses.push(self.tell_ending(target)?);
+            for target in ended {
+                let found = self.inspect(&target.key, &[SideKey::Last, SideKey::Runs])?;
+                match target.nested_run(&found.busy) {
+                    Some(token) => running.push(Target { token, ..target }),
+                    None => statuses.push(self.tell_ending(&target, &found)),
+                }
             }
             targets = running;
             let now = BootTime::now();
@@ -173,7 +185,7 @@ impl Stop<'_> {
                 "on {host}, kill the command that runs under pid {pid}; if you kill that pid, another host may start it again"
             )
         } else if target.holder.is_readers() {
-            "a run with --shared hears of it with its next renewal".to_owned()
+            "a run whose host has died stays listed until its share lapses".to_owned()
         } else {
             "a run whose host has died stays listed until the lock is released".to_owned()
         };

@@ -56,12 +56,14 @@ impl Stop<'_> {
         if let Occupant::Acquire(_) | Occupant::Readers(_) = state.busy.occupant {
             let (until, Client { nodes, signals, .. }) = (self.patience(), &mut self.client);
             joined = retrying(until, signals, |signals| joined_runs(nodes, key, token, signals))?;
+            joined.extend(state.busy.is_left_to_runs().then_some(token));
             if joined.is_empty() {
                 return Ok(None);
             }
         }
-        let (key, holder) = (key.clone(), holder.clone());
-        Ok(Some(Target { key, token, holder, joined, was_asked: false, answered: BootTime::now() }))
+        let has_record = state.last.as_ref().is_some_and(|last| last.holder.run() == holder.run());
+        let (key, holder, answered) = (key.clone(), holder.clone(), BootTime::now());
+        Ok(Some(Target { key, token, holder, joined, has_record, was_asked: false, answered }))
     }
 }
 
