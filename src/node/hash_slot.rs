@@ -68,9 +68,14 @@ fn hash_slot(key: &[u8]) -> u16 {
 }
 
 /// CRC-16/XMODEM, continued from the checksum of the bytes before.
-fn checksum(before: u16, bytes: &[u8]) -> u16 {
-    let shift = |sum: u16, _| sum << 1 ^ if sum & 0x8000 == 0 { 0 } else { POLYNOMIAL };
-    bytes.iter().fold(before, |sum, byte| (0..8).fold(sum ^ u16::from(*byte) << 8, shift))
+fn checksum(mut sum: u16, bytes: &[u8]) -> u16 {
+    for byte in bytes {
+        // Eight shifts at once: the polynomial has the bits 12, 5 and 0, and bit 12 feeds back after four of them.
+        let high = sum >> 8 ^ u16::from(*byte);
+        let fed_back = high ^ high >> 4;
+        sum = sum << 8 ^ fed_back << 12 ^ fed_back << 5 ^ fed_back;
+    }
+    sum
 }
 
 #[cfg(test)]
