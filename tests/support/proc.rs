@@ -144,6 +144,19 @@ pub(crate) fn descendants(pid: i32) -> Vec<Process> {
 
 /// The live processes whose initial environment contains `entry` (`NAME=value`).
 pub(crate) fn with_environment(entry: &str) -> Vec<Process> {
+    with_environment_among(entry, |_| true)
+}
+
+/// Like [`with_environment`], for the process `first` and those after it. The pids must not have gone full circle since.
+pub(crate) fn with_environment_since(entry: &str, first: i32) -> Vec<Process> {
+    let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let newest = load.split_whitespace().last().and_then(|pid| pid.parse::<i32>().ok());
+    // The pids may begin anew while we look, so small ones count too.
+    let has_not_wrapped = newest.is_some_and(|newest| newest >= first && first > 1000);
+    with_environment_among(entry, |pid| !has_not_wrapped || pid >= first || pid < 1000)
+}
+
+fn with_environment_among(entry: &str, may_have: impl Fn(i32) -> bool) -> Vec<Process> {
     let has_entry = |pid| {
         let environment = fs::read(file(pid, "environ")).unwrap_or_default();
         let mut rest = environment.as_slice();
@@ -155,7 +168,7 @@ pub(crate) fn with_environment(entry: &str) -> Vec<Process> {
         });
         entries.any(|found| found == entry.as_bytes())
     };
-    matching(has_entry).into_iter().filter(|process| !process.is_dead()).collect()
+    matching(|pid| may_have(pid) && has_entry(pid)).into_iter().filter(|process| !process.is_dead()).collect()
 }
 
 /// The program's name, at most 15 bytes of it.

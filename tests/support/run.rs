@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -49,8 +49,11 @@ impl Run {
     /// A run of any program, in the same clean environment.
     pub(crate) fn of<A: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: impl IntoIterator<Item = A>) -> Self {
         let marker = new_marker();
-        let mut command = Command::new(program);
+        // To search another PATH, `Command` would fork this large process, which takes longer than most runs.
+        let path = program.as_ref().to_str().filter(|name| !name.contains('/')).and_then(in_path);
+        let mut command = Command::new(path.as_deref().map_or(program.as_ref(), Path::as_os_str));
         command
+            .arg0(program)
             .args(args)
             .env_clear()
             .env("PATH", path_with_the_program())
@@ -154,6 +157,12 @@ pub(crate) fn path_with_the_program() -> String {
     let folder = Path::new(PROGRAM).parent().expect("a directory");
     let path = std::env::var("PATH").expect("PATH is set");
     format!("{}:{path}", folder.display())
+}
+
+fn in_path(name: &str) -> Option<PathBuf> {
+    std::env::split_paths(&path_with_the_program())
+        .map(|folder| folder.join(name))
+        .find(|file| file.is_file())
 }
 
 fn new_marker() -> String {

@@ -60,6 +60,10 @@ impl Running {
 
     /// Every living process of this run, the wrapper included.
     pub(crate) fn processes(&self) -> Vec<Process> {
+        // Reading the environment of all processes costs more than a short run does.
+        if self.started.elapsed() < Duration::from_secs(2) {
+            return proc::with_environment_since(&self.marker, self.pid());
+        }
         proc::with_environment(&self.marker)
     }
 
