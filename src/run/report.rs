@@ -18,7 +18,7 @@ use std::time::Duration;
 
 pub(super) struct RunReport<'a> {
     config: &'a RunConfig,
-    /// The job's pid.
+    /// The job's pid; 0 until it has started.
     pub(super) job: i32,
     /// When the lock was taken.
     started: BootTime,
@@ -201,7 +201,8 @@ impl<'a> RunReport<'a> {
     }
 
     fn program(&self) -> String {
-        format!("{} (pid {})", quote(self.config.options.holder.job()), self.job)
+        let name = quote(self.config.options.holder.job());
+        if self.job == 0 { name } else { format!("{name} (pid {})", self.job) }
     }
 
     /// What a loss means for the job.

@@ -228,6 +228,7 @@ fn a_freeze_at_any_moment_starts_no_job_outside_its_lease() {
             let outside = job_token == token && started_at >= end;
             outcome.check(!outside, "no job that starts outside its lease");
         }
+        outcome.check(!outcome.stderr_text().contains("pid 0"), "no pid for a job that has not started");
         let code = outcome.code();
         // 0 if the job finished; 79 if the lease expired before or while it ran.
         outcome.check(code == Some(0) || code == Some(79), "0 or 79");
