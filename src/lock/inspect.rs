@@ -139,7 +139,7 @@ fn merged(found: &[KeyState], nodes: usize) -> KeyState {
     }
     let pauses = found.iter().filter(|one| one.busy.occupant.is_pause()).count();
     KeyState {
-        is_partly_paused: (1..Votes::majority(nodes)).contains(&pauses),
+        is_partly_paused: pauses > 0 && nodes - (found.len() - pauses) < Votes::majority(nodes),
         busy: Busy { readers: readers(found, nodes), ..busy },
         // The node with the newest record may have been down during the last success, and 4edfb1e omits it.
         last: last.map(|last| Record { succeeded: history.last_success(), ..last.clone() }),

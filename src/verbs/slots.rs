@@ -134,11 +134,13 @@ pub(super) fn with_all_slots(
     let mut keys: Vec<_> = exact.iter().cloned().collect();
     let mut told = read(nodes, &keys, BootTime::NEVER, interrupt)?;
     let mut further = further_slots(nodes, exact, interrupt)?;
-    // A job with `--no-trace` shows only while it holds a slot.
-    let is_untraced = |told: &Result<Told, Fault>| told.as_ref().is_ok_and(|told| told.run.is_none());
-    let untraced =
-        keys.iter().zip(&told).filter(|(key, told)| is_untraced(told) && **key == key.without_slot());
-    for locks in untraced.map(|(key, _)| key).collect::<Vec<_>>().chunks(2 * PROBED_AT_ONCE) {
+    // A job with `--no-trace` shows only while it holds a slot. Of many locks, only those without records are probed.
+    let may_be_untraced = |told: &Result<Told, Fault>| {
+        keys.len() <= MOST_PROBED || told.as_ref().is_ok_and(|told| told.run.is_none())
+    };
+    let probed =
+        keys.iter().zip(&told).filter(|(key, told)| may_be_untraced(told) && **key == key.without_slot());
+    for locks in probed.map(|(key, _)| key).collect::<Vec<_>>().chunks(2 * PROBED_AT_ONCE) {
         further.extend(held(nodes, all_further(locks), interrupt)?);
     }
     further.extend(listed);

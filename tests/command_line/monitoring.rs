@@ -92,10 +92,11 @@ fn a_named_lock_is_judged_by_all_its_slots_even_if_its_newest_run_had_one() {
 }
 
 #[test]
-fn beside_a_pattern_a_name_that_no_lock_can_have_is_refused() {
+fn beside_a_pattern_a_check_refuses_a_name_that_no_lock_can_have() {
     let server = Server::start();
     for name in ["nightly ", ""] {
         status(&server, &["--failed", "db-*", name]).stderr_contains("--key").expect_status(64);
+        status(&server, &["db-*", name]).expect_status(0);
     }
 }
 

@@ -220,7 +220,8 @@ fn a_pause_on_one_node_does_not_hide_the_job_that_another_has() {
     run.job();
     servers[1].kill();
     let shown = at(&urls, &["status", "--json", KEY]).stdout_contains(r#""program":"sh""#);
-    shown.stdout_contains(r#""paused":false,"partly_paused":true"#).any_output().expect_status(0);
+    // The node that is down may have the pause too.
+    shown.stdout_contains(r#""paused":false,"partly_paused":false"#).expect_status(0);
 }
 
 #[test]
@@ -231,6 +232,8 @@ fn a_job_that_leaves_no_trace_is_waited_for_in_each_slot() {
     run(&server, "pause -w 0 job").stderr_contains("job:slot:3 (running").expect_status(75);
     let many = (0..101).map(|number| format!("other-{number}")).collect::<Vec<_>>().join(" ");
     run(&server, &format!("pause -w 0 job {many}")).stderr_contains("job:slot:3 (running").expect_status(75);
+    succeed(&server, "-k job true");
+    run(&server, "pause -w 0 job").stderr_contains("job:slot:3 (running").expect_status(75);
     // Another application's key is no slot.
     server.redis.send(&["SET", "table:slot:3", "taken"]);
     server.redis.send(&["RPUSH", "table:slot:4", "guest"]);

@@ -297,6 +297,8 @@ fn with_slots_only_a_later_run_in_the_same_slot_makes_up_for_a_run_without_an_en
     long.lose_host();
     server.redis.send(&["DEL", KEY]);
     status(&server, &["--failed"]).stdout_contains("job: last run no end").expect_status(1);
+    sh(&server, &["--slots", "2"], "exit 3").env("REDLOCK_RUN_SLOT", "2").finish().expect_status(3);
+    status(&server, &["--failed"]).stdout_contains("job: last run exit 3").expect_status(1);
     sh(&server, &["--slots", "2"], "true").finish().expect_status(0);
     status(&server, &["--failed"]).expect_status(0);
 }

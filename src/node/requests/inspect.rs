@@ -121,7 +121,7 @@ impl Request for Inspect<'_> {
 #[derive(Clone, Debug)]
 pub struct KeyState {
     pub busy: Busy,
-    /// Some nodes have a pause, but too few are known to have it to keep runs out.
+    /// Some nodes have a pause, but so many lack it that it keeps no run out.
     pub is_partly_paused: bool,
     /// The lock's last completed run.
     pub last: Option<Record>,

@@ -40,9 +40,12 @@ impl Lock {
     /// The run by which monitoring judges the lock. A later one in any slot makes up for a failure; but for a run without
     /// an end only one in its own slot, since the others may have ended while it still ran.
     pub(super) fn last_run(&self) -> Option<Run<'_>> {
-        let ended = || self.slots.iter().filter_map(|slot| slot.found.last.as_ref());
+        let ended =
+            self.slots.iter().filter_map(State::last_ended).max_by_key(|record| record.ended).map(Run::Ended);
         let unfinished = self.slots.iter().filter_map(State::unfinished).max_by_key(|run| run.fencing());
-        unfinished.or_else(|| ended().max_by_key(|record| record.ended).map(Run::Ended))
+        let is_newer_failure =
+            |than: &Run<'_>| ended.is_some_and(|run| run.is_failure() && run.fencing() > than.fencing());
+        unfinished.filter(|run| !is_newer_failure(run)).or(ended)
     }
 
     pub(super) fn last_success(&self) -> Option<SystemTime> {

@@ -48,9 +48,11 @@ impl Wanted {
         }
         let slots = args.slots.as_deref().map(|slots| config::slots(Some(slots))).transpose()?;
         if args.keys.iter().any(is_pattern) {
-            for name in
-                args.keys.iter().filter(|name| !name.as_bytes().iter().any(|it| b"*?[\\".contains(it)))
-            {
+            // A check must not pass because it has left a name out.
+            let is_check = args.failed || args.overdue || args.max_age.is_some();
+            let is_exact =
+                |name: &&std::ffi::OsString| !name.as_bytes().iter().any(|byte| b"*?[\\".contains(byte));
+            for name in args.keys.iter().filter(|name| is_check && is_exact(name)) {
                 config::existing_key(name)?;
             }
             let patterns = args.keys.iter().map(|name| name.as_bytes().to_vec());
