@@ -32,6 +32,8 @@ pub(crate) fn show(server: &Server, rounds: usize) {
     fleet.row(&format!("resume, {locks}"), "resume job-*", 0, "");
     fleet.row(&format!("status, {}", fleet.fill(scaled(10_000), 0)), "status", 0, "5 s");
     fleet.row(&format!("status, {}", fleet.fill(scaled(100_000), 0)), "status", 0, "50 MB");
+    fleet.row("  --metrics", "status --metrics", 0, "the same");
+    fleet.row("  --history", "status --history", 0, "the same");
 
     println!("{}:", fleet.fill(100, scaled(1_000_000)));
     fleet.row("  acquire a b", "acquire --ttl 1m --wait 2s job-1 job-2", 0, "no SCAN");

@@ -114,6 +114,10 @@ impl Status<'_> {
         let (form, is_named) = (Form::new(self.args), self.wanted.is_named());
         let reading = self.view.reading(form, is_named && self.args.keys.len() == 1);
         let chosen = self.wanted.choose(&mut self.nodes, &mut self.listed, self.view.counting())?;
+        if !self.args.watch {
+            // Frees the second copy of the names.
+            self.listed = Listed::default();
+        }
         let (extent, size) = match chosen.len() {
             _ if is_named => (Extent::Named, usize::MAX),
             0..=PART => (Extent::OnePart, PART),
