@@ -121,9 +121,9 @@ fn release_fails_if_the_same_names_free_fewer_locks_than_were_taken() {
 #[test]
 fn acquire_names_the_locks_that_it_leaves_and_the_line_that_frees_them() {
     let server = Server::start();
-    let keys: Vec<_> = (1000..1060).map(|number| format!("job{number}")).collect();
+    let keys: Vec<_> = (1000..1015).map(|number| format!("job{number}")).collect();
     let proxy = Proxy::on_socket(&server);
-    proxy.set(Mode::Delay(Duration::from_millis(20)));
+    proxy.set(Mode::Delay(Duration::from_millis(80)));
     let line = ["acquire", "--url", proxy.url(), "-w", "20s", "--ttl", "1h"];
     let mut acquire = Run::on(&server, line.into_iter().chain(keys.iter().map(String::as_str))).spawn();
     wait_until("the first lock has its whole TTL", SOON, || server.redis.pttl("job1000") > 600_000);

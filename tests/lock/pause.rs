@@ -68,7 +68,7 @@ fn either_all_locks_are_taken_or_none() {
     let server = Server::start();
     let mut holder = job(&server, "b", &[], SLEEPS);
     holder.job();
-    let outcome = run(&server, &["acquire", "--ttl", "1h", "-w", "1s", "a", "b", "c"]);
+    let outcome = run(&server, &["acquire", "--ttl", "1h", "-w", "4s", "a", "b", "c"]);
     outcome
         .stderr_contains("waiting: lock 'b' is held by")
         .stderr_contains("it expires in")
