@@ -164,8 +164,21 @@ impl Running {
 }
 
 impl Drop for Running {
-    /// Kills the wrapper and any remaining processes of its job, even if the run has exited.
+    /// Kills the wrapper and any remaining processes of its job, even if the run has exited. A test that fails first
+    /// shows what had become of the run.
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let state = match self.child.try_wait() {
+                Ok(Some(status)) => status.to_string(),
+                _ => format!("state {}", Process::find(self.pid()).map_or('-', |it| it.state())),
+            };
+            eprintln!(
+                "pid {}, {state}: {}\n  stderr {:?}",
+                self.pid(),
+                self.command_line,
+                self.stderr_so_far()
+            );
+        }
         let mut left = self.processes();
         if matches!(self.child.try_wait(), Ok(None)) {
             left.extend(proc::descendants(self.pid()));
