@@ -22,6 +22,9 @@ mod command_line;
 /// Kinds of Redis, and their faults.
 mod servers;
 
+/// Masters that are replaced by their replicas.
+mod failover;
+
 /// The ways in which people use the program.
 mod use_cases;
 

@@ -98,9 +98,8 @@ fn json_has_one_object_for_each_finding() {
 /// The replica and its master can grant the same lock to different runs.
 #[test]
 fn a_writable_replica_fails() {
-    let master = Server::start_on_port(&[]);
+    let master = Server::start_on_port(&crate::support::server::SYNCS_AT_ONCE);
     let settings = ["--replicaof", "127.0.0.1", &master.port().to_string(), "--replica-read-only", "no"];
-    master.redis.send(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
     let replica = Server::start_with(&settings);
     // Its first sync would wipe the trial lock out.
     wait_until("it follows", SOON, || {

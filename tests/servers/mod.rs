@@ -6,8 +6,6 @@ mod acl;
 mod cluster;
 /// A Redis that refuses or hangs.
 mod faults;
-/// Network partitions.
-mod partitions;
 /// Passwords.
 mod passwords;
 /// Proxies that support only some commands.
@@ -16,13 +14,9 @@ mod proxies;
 mod redis_versions;
 /// Each state in which Redis refuses requests, in each phase of a run.
 mod refusals;
-/// Replicas that must confirm a lock, and those that need not.
-mod replicas;
 /// Error replies and malformed replies, from a fake server.
 mod replies;
 /// Passwords and certificates that are rotated during a run.
 mod rotation;
-/// Redis Sentinel and failover.
-mod sentinel;
 /// TLS and certificates.
 mod tls;

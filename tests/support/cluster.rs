@@ -1,6 +1,6 @@
 //! Three masters of a Redis Cluster, each with a third of the keys.
 
-use super::server::{BUS_OFFSET, Server};
+use super::server::{BUS_OFFSET, SYNCS_AT_ONCE, Server};
 use super::wait::{SOON, wait_until};
 
 /// The masters in the order of their slots, then the replicas.
@@ -132,6 +132,6 @@ fn start() -> Server {
     // The node timeout is long enough for a busy machine, and the validity factor lets a replica take over however far
     // it lags.
     let failover = ["--cluster-node-timeout", "3000", "--cluster-replica-validity-factor", "0"];
-    let replicas = ["--repl-diskless-sync-delay", "0", "--cluster-migration-barrier", "9"];
-    Server::start_in_cluster(&[failover, replicas].concat())
+    let replicas = ["--cluster-migration-barrier", "9"];
+    Server::start_in_cluster(&[&failover[..], &SYNCS_AT_ONCE, &replicas].concat())
 }

@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -13,7 +12,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::client::Client;
-use super::server::{Server, die_with_this_thread, free_port, program};
+use super::server::{SYNCS_AT_ONCE, Server, dying_with_this_thread, free_port, program};
 use super::wait::{SOON, wait_until};
 
 /// The name under which the Sentinels know the master.
@@ -43,10 +42,8 @@ impl Sentinel {
     ) -> Self {
         let file = dir.join(format!("{host}-{port}.conf"));
         fs::write(&file, format!("port {port}\ndir {}\n{settings}", dir.display())).expect("a file");
-        let mut command = Command::new(program());
-        command.arg0("redis-sentinel");
+        let mut command = dying_with_this_thread(&program());
         command.args([file.as_os_str(), "--sentinel".as_ref()]).stdin(Stdio::null()).stdout(Stdio::null());
-        die_with_this_thread(&mut command);
         let child = command.spawn().expect("a Sentinel to start");
         let redis = Client::new(format!("redis://{host}:{port}"), password.map(Into::into));
         Self { port, redis, child }
@@ -83,7 +80,7 @@ impl SentinelGroup {
     ) -> Self {
         let auth_args = password.map(|password| vec!["--requirepass", password, "--masterauth", password]);
         let args = auth_args.unwrap_or_default();
-        let master = Server::start_on_port_with_password(&args, password);
+        let master = Server::start_on_port_with_password(&[&args[..], &SYNCS_AT_ONCE].concat(), password);
         let port = master.port().to_string();
         let mut servers = vec![master];
         for options in replicas {

@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::sys::prctl;
@@ -21,6 +22,9 @@ use super::wait::{SOON, wait_until};
 
 /// How far the port of a cluster's bus is above the port for clients.
 pub(super) const BUS_OFFSET: u16 = 10_000;
+
+/// Options for a master: by default it waits five seconds for further replicas before it sends its data to the first.
+pub(crate) const SYNCS_AT_ONCE: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
 /// A running (or stopped, or killed) server. Dropping it kills it and removes its directory.
 ///
@@ -169,6 +173,12 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        if std::thread::panicking()
+            && let Ok(Some(status)) = self.child.try_wait()
+        {
+            let log = std::fs::read_to_string(self.dir().join("log")).unwrap_or_default();
+            eprintln!("{} had ended ({status}); its last words: {:?}", self.url(), log.lines().last());
+        }
         self.kill();
     }
 }
@@ -188,8 +198,8 @@ fn socket_in(dir: &Path) -> PathBuf {
 
 fn spawn(program: &Path, dir: &Path, port: Option<u16>, args: &[String]) -> Child {
     let log = File::create(dir.join("log")).expect("a log file");
-    let mut command = Command::new(program);
-    command.arg0("redis-server").arg("--unixsocket").arg(socket_in(dir)).arg("--dir").arg(dir);
+    let mut command = dying_with_this_thread(program);
+    command.arg("--unixsocket").arg(socket_in(dir)).arg("--dir").arg(dir);
     if Flavour::tested() == Flavour::Kvrocks && Flavour::of(program) == Flavour::Kvrocks {
         command.args(for_kvrocks(port, args));
     } else {
@@ -197,16 +207,32 @@ fn spawn(program: &Path, dir: &Path, port: Option<u16>, args: &[String]) -> Chil
         command.args(["--bind", "127.0.0.1", "--port", &port.unwrap_or(0).to_string()]).args(args);
     }
     command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
-    die_with_this_thread(&mut command);
     command.spawn().expect("a redis-server to start")
 }
 
-pub(super) fn die_with_this_thread(command: &mut Command) {
+/// A command for a server that the kernel kills when this thread ends.
+///
+/// setpriv(1) arranges that without a fork of this large process, which costs more than the server's start. It cannot
+/// give the server another name, though, which Debian's `redis-check-rdb` needs.
+pub(super) fn dying_with_this_thread(program: &Path) -> Command {
+    static HAS_SETPRIV: LazyLock<bool> =
+        LazyLock::new(|| setpriv("true".as_ref()).output().is_ok_and(|ended| ended.status.success()));
+    fn setpriv(program: &Path) -> Command {
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL"]).arg(program);
+        command
+    }
+    if *HAS_SETPRIV && program.as_os_str().as_encoded_bytes().ends_with(b"-server") {
+        return setpriv(program);
+    }
+    let mut command = Command::new(program);
+    command.arg0("redis-server");
     // SAFETY: between fork and exec only prctl(2) is called, which is async-signal-safe and
     // allocates nothing.
     unsafe {
         command.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from));
     }
+    command
 }
 
 /// Whether the server is newer than Redis 6, which cannot be put into `state`. If not, reports `test` as skipped.

@@ -84,6 +84,10 @@ fn a_replica_with_a_name_and_an_address_is_one_replica() {
         sentinel.redis.send(&["SENTINEL", "RESET", MASTER]);
     }
     watched.wait_until_ready(1);
+    // Only its id shows that name and address are one server.
+    wait_until("each Sentinel has asked the replica for its id", SOON, || {
+        watched.sentinels.iter().all(|one| one.replicas().iter().all(|replica| !replica["runid"].is_empty()))
+    });
     run(&watched.urls(), "10s").stdout("ran\n").expect_status(0);
     for _ in 0..10 {
         run(&watched.urls(), "0").stdout("ran\n").expect_status(0);

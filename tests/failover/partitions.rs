@@ -14,7 +14,7 @@ use crate::support::jobs::KEY;
 use crate::support::network::{self, Network};
 use crate::support::rng::Rng;
 use crate::support::sentinels::{MASTER, Sentinel};
-use crate::support::server::has;
+use crate::support::server::{SYNCS_AT_ONCE, has};
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Running, Server, in_parallel, trials, wait_until};
 
@@ -104,11 +104,16 @@ impl SentinelNetwork {
     /// `replicas` has the options of each.
     fn start_with(replicas: &[&[&str]], watchers: Range<usize>) -> Self {
         let network = Network::new(watchers.end);
-        let mut servers = vec![network.on(0, || redis(&[]))];
+        let mut servers = vec![network.on(0, || redis(&SYNCS_AT_ONCE))];
         let replica_of = ["--replicaof", &network.address(0), "6379"];
         for (options, host) in replicas.iter().zip(1..) {
             servers.push(network.on(host, || redis(&[&replica_of, *options].concat())));
         }
+        // A Sentinel looks for new replicas only every ten seconds.
+        wait_until("the master knows its replicas", SOON, || {
+            let info: String = servers[0].redis.query(&["INFO", "replication"]);
+            info.contains(&format!("connected_slaves:{}", replicas.len()))
+        });
         let timeouts = if uses_defaults() {
             String::new()
         } else {
@@ -162,7 +167,8 @@ fn login(trial: u32) -> &'static str {
 fn start_cluster(network: &Network) -> Cluster {
     let node_timeout = if uses_defaults() { &[][..] } else { &["--cluster-node-timeout", "3000"] };
     let options = [&["--cluster-enabled", "yes"], node_timeout].concat();
-    let servers = (0..6).map(|host| network.on(host, || redis(&options))).collect();
+    let start = |host| redis(&[&options[..], if host < 3 { &SYNCS_AT_ONCE } else { &[] }].concat());
+    let servers = (0..6).map(|host| network.on(host, || start(host))).collect();
     let address = |host: usize| [network.address(host), "6379".into(), "16379".into()];
     Cluster::join(servers, &(0..6).map(address).collect::<Vec<_>>())
 }

@@ -1,0 +1,10 @@
+//! Masters that are replaced by their replicas.
+//!
+//! These tests mostly wait. Tests start in the order of their names, so here they wait while others work.
+
+/// Network partitions.
+mod partitions;
+/// Replicas that must confirm a lock, and those that need not.
+mod replicas;
+/// Redis Sentinel.
+mod sentinel;
