@@ -303,41 +303,36 @@ const LINES: [&str; 30] = [
     "0 7 25-31 3,10 *",
 ];
 
-/// A minute that the wall clock shows, or jumps over.
-struct Minute {
+/// An hour that the wall clock shows, or jumps over. In our zones it jumps by whole hours.
+struct Hour {
+    /// When it begins, or when the clock jumps.
     at: u64,
-    /// In the order of a crontab's fields.
-    values: [i8; 5],
+    /// The hour, day, month and weekday, as in a crontab.
+    values: [i8; 4],
     is_shown: bool,
     /// The clock has not been here before.
     is_new: bool,
 }
 
 /// Follows the wall clock through 2025.
-fn wall_clock(zone: &TimeZone) -> Vec<Minute> {
-    let (first, mut minutes, mut reached) = (time("2025-01-01T00:00Z"), Vec::new(), None::<DateTime>);
-    for at in (0..365 * 24 * 60).map(|minute| first + minute * MINUTE) {
+fn wall_clock(zone: &TimeZone) -> Vec<Hour> {
+    let (first, mut hours, mut reached) = (time("2025-01-01T00:00Z"), Vec::new(), None::<DateTime>);
+    for at in (0..365 * 24).map(|hour| first + hour * HOUR) {
         let shown = zone.to_datetime(Timestamp::from_millisecond(at.cast_signed()).expect("a time"));
-        let following = |time: DateTime| time + SignedDuration::from_mins(1);
+        let following = |time: DateTime| time + SignedDuration::from_hours(1);
         let mut time = reached.map_or(shown, following).min(shown);
         while time <= shown {
-            let values = [
-                time.minute(),
-                time.hour(),
-                time.day(),
-                time.month(),
-                time.weekday().to_sunday_zero_offset(),
-            ];
-            minutes.push(Minute { at, values, is_shown: time == shown, is_new: Some(time) > reached });
+            let values = [time.hour(), time.day(), time.month(), time.weekday().to_sunday_zero_offset()];
+            hours.push(Hour { at, values, is_shown: time == shown, is_new: Some(time) > reached });
             time = following(time);
         }
         reached = reached.max(Some(shown));
     }
-    minutes
+    hours
 }
 
 /// When cron starts a line, found without croner.
-fn starts_of_cron(line: &str, clock: &[Minute]) -> Vec<u64> {
+fn starts_of_cron(line: &str, clock: &[Hour]) -> Vec<u64> {
     let fields: Vec<&str> = line.split(' ').collect();
     let number = |text: &str| text.parse::<i8>().expect("a number");
     let values = |at: usize, first: i8| -> u64 {
@@ -355,12 +350,15 @@ fn starts_of_cron(line: &str, clock: &[Minute]) -> Vec<u64> {
     let sets = [values(0, 0), values(1, 0), values(2, 1), values(3, 1), values(4, 0)];
     let is_star: Vec<bool> = fields.iter().map(|field| field.starts_with('*')).collect();
     let mut starts = Vec::new();
-    for minute in clock {
-        let has = |at: usize| sets[at] >> minute.values[at] & 1 == 1;
-        if has(0) && has(1) && has(3) {
-            let has_day = if is_star[2] || is_star[4] { has(2) && has(4) } else { has(2) || has(4) };
-            let counts = if is_star[0] || is_star[1] { minute.is_shown } else { minute.is_new };
-            starts.extend((has_day && counts).then_some(minute.at));
+    for hour in clock {
+        let has = |at: usize| sets[at] >> hour.values[at - 1] & 1 == 1;
+        let has_day = if is_star[2] || is_star[4] { has(2) && has(4) } else { has(2) || has(4) };
+        let counts = if is_star[0] || is_star[1] { hour.is_shown } else { hour.is_new };
+        if has(1) && has(3) && has_day && counts {
+            let minutes = (0..60).filter(|minute| sets[0] >> minute & 1 == 1);
+            starts.extend(
+                minutes.map(|minute| if hour.is_shown { hour.at + minute * MINUTE } else { hour.at }),
+            );
         }
     }
     starts.dedup();

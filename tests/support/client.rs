@@ -4,7 +4,7 @@
 use std::fmt::{Debug, Write as _};
 use std::time::Duration;
 
-use redis::{Connection, FromRedisValue, RedisResult, ToRedisArgs};
+use redis::{Connection, FromRedisValue, IntoConnectionInfo as _, RedisResult, ToRedisArgs};
 
 /// Makes a query to a stopped server fail instead of hanging the test.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,7 +24,10 @@ impl Client {
 
     /// Opens an authenticated connection.
     pub(crate) fn connect(&self) -> RedisResult<Connection> {
-        let client = redis::Client::open(self.url.as_str())?;
+        let address = self.url.as_str().into_connection_info()?;
+        // Otherwise two more commands would precede each query.
+        let settings = address.redis_settings().clone().set_skip_set_lib_name();
+        let client = redis::Client::open(address.set_redis_settings(settings))?;
         let mut connection = client.get_connection_with_timeout(TIMEOUT)?;
         connection.set_read_timeout(Some(TIMEOUT))?;
         if let Some(password) = &self.password {

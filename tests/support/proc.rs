@@ -2,6 +2,7 @@
 //! a job from outside.
 
 use std::fs;
+use std::io::Read as _;
 use std::path::PathBuf;
 
 use nix::libc;
@@ -114,32 +115,40 @@ pub(crate) fn all() -> Vec<Process> {
 /// The processes whose pid passes `test`. It is called before `stat` is parsed, which is slow, and again
 /// afterwards, in case the pid was reused.
 pub(crate) fn matching(test: impl Fn(i32) -> bool) -> Vec<Process> {
-    let entries = fs::read_dir("/proc").expect("/proc");
-    entries
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-        .filter(|pid| test(*pid))
-        .filter_map(Process::find)
-        .filter(|process| test(process.pid))
-        .collect()
+    pids().filter(|pid| test(*pid)).filter_map(Process::find).filter(|process| test(process.pid)).collect()
 }
 
 /// The direct children of `pid`, zombies included.
 pub(crate) fn children(pid: i32) -> Vec<Process> {
-    let parent = |child| {
-        fs::read_to_string(file(child, "stat")).ok()?.rsplit_once(')')?.1.split(' ').nth(2)?.parse().ok()
-    };
     matching(|child| parent(child) == Some(pid))
 }
 
 /// The children of `pid`, their children, and so on.
 pub(crate) fn descendants(pid: i32) -> Vec<Process> {
-    let mut found = children(pid);
+    let parents: Vec<_> = pids().filter_map(|child| Some((child, parent(child)?))).collect();
+    let children = |pid: i32| {
+        let listed = parents.iter().filter(move |(_, parent)| *parent == pid);
+        // The pid may have been reused since.
+        listed.filter_map(|(child, _)| Process::find(*child)).filter(move |it| parent(it.pid) == Some(pid))
+    };
+    let mut found: Vec<_> = children(pid).collect();
     let mut next = 0;
     while next < found.len() {
         found.extend(children(found[next].pid));
         next += 1;
     }
     found
+}
+
+fn pids() -> impl Iterator<Item = i32> {
+    fs::read_dir("/proc").expect("/proc").filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+}
+
+/// Tests ask this of every process, so it reads only as far as it must.
+fn parent(pid: i32) -> Option<i32> {
+    let mut start = [0; 128];
+    let length = fs::File::open(format!("/proc/{pid}/stat")).ok()?.read(&mut start).ok()?;
+    String::from_utf8_lossy(&start[..length]).rsplit_once(')')?.1.split(' ').nth(2)?.parse().ok()
 }
 
 /// The live processes whose initial environment contains `entry` (`NAME=value`).
@@ -157,16 +166,15 @@ pub(crate) fn with_environment_since(entry: &str, first: i32) -> Vec<Process> {
 }
 
 fn with_environment_among(entry: &str, may_have: impl Fn(i32) -> bool) -> Vec<Process> {
+    let entry = format!("\0{entry}\0");
     let has_entry = |pid| {
-        let environment = fs::read(file(pid, "environ")).unwrap_or_default();
-        let mut rest = environment.as_slice();
-        // `CStr` uses the standard library's search, which is optimised even in a debug build.
-        let mut entries = std::iter::from_fn(|| {
-            let found = std::ffi::CStr::from_bytes_until_nul(rest).ok()?.to_bytes();
-            rest = &rest[found.len() + 1..];
-            Some(found)
-        });
-        entries.any(|found| found == entry.as_bytes())
+        // With room enough, it takes two reads.
+        let mut all = Vec::with_capacity(16 * 1024);
+        all.push(0);
+        let _ = fs::File::open(format!("/proc/{pid}/environ"))
+            .map(|file| file.take(u64::MAX).read_to_end(&mut all));
+        // SAFETY: memmem(3) only reads, and within both lengths. Unlike a search in Rust, it is fast in a debug build.
+        !unsafe { libc::memmem(all.as_ptr().cast(), all.len(), entry.as_ptr().cast(), entry.len()) }.is_null()
     };
     matching(|pid| may_have(pid) && has_entry(pid)).into_iter().filter(|process| !process.is_dead()).collect()
 }
