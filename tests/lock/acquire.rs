@@ -83,7 +83,7 @@ fn the_key_is_byte_for_byte_what_the_user_typed() {
         args.extend(raw(&[b"--", b"sh", b"-c", b"echo $$; sleep 600"]));
         let mut run = Run::on(&server, args).spawn();
         run.job();
-        let found: bool = server.redis.query(&[b"EXISTS", key]);
+        let found: bool = server.redis.query(&[b"EXISTS".as_slice(), key]);
         assert!(found, "{:?} does not exist", String::from_utf8_lossy(key));
     }
 }
