@@ -145,8 +145,11 @@ fn all_recorded_or_given_slots_are_paused() {
     succeed(&server, "--slots 3 -k job true");
     run(&server, "pause job").stderr_contains("job 'job' is paused").expect_status(0);
     run(&server, "-nq --slots 3 -k job true").expect_status(75);
+    // A run of 0.1.0 is kept out only by the slots themselves.
+    assert!(server.redis.exists("job:slot:2") && server.redis.exists("job:slot:3"));
     succeed(&server, "pause --slots 20 new");
     run(&server, "-nq --slots 20 -k new true").expect_status(75);
+    assert!((2..=20).all(|slot| server.redis.exists(&format!("new:slot:{slot}"))));
     run(&server, "resume job new").stderr_contains("resumed 2 jobs").expect_status(0);
     assert!(!server.redis.exists("job:slot:3") && !server.redis.exists("new:slot:20"));
 }
@@ -222,6 +225,46 @@ fn a_pause_on_one_node_does_not_hide_the_job_that_another_has() {
     let shown = at(&urls, &["status", "--json", KEY]).stdout_contains(r#""program":"sh""#);
     // The node that is down may have the pause too.
     shown.stdout_contains(r#""paused":false,"partly_paused":false"#).expect_status(0);
+}
+
+/// The job has never run, or leaves no trace, or its `--slots` has been raised.
+#[test]
+fn a_pause_also_keeps_a_job_out_of_slots_that_it_could_not_know() {
+    for count in [1, 3] {
+        let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
+        let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+        at(&urls, &["pause", KEY]).any_output().expect_status(0);
+        for wait in ["0", "0.5"] {
+            let outcome = at(&urls, &["-w", wait, "--slots", "3", "-k", KEY, "echo", "ran"]);
+            outcome.stderr_contains("lock 'job'").expect_status(75);
+        }
+        let waiter = |_| {
+            Run::without_url(["--slots", "3", "-k", KEY, "-c", SLEEPS]).env("REDLOCK_RUN_URL", &urls).spawn()
+        };
+        let mut waiters: Vec<_> = (0..3).map(waiter).collect();
+        wait_until("all wait", SOON, || servers.iter().map(Server::waiters).sum::<u64>() == 3);
+        assert!(waiters.iter().all(|run| run.stdout_so_far().is_empty()));
+        at(&urls, &["resume", KEY]).any_output().expect_status(0);
+        for run in &mut waiters {
+            run.job();
+        }
+    }
+}
+
+/// The pause waits for the outer run, and that for the inner one.
+#[test]
+fn a_nested_run_finds_its_outer_runs_slot_behind_a_paused_one() {
+    let server = Server::start();
+    let gate = Gate::new(&server);
+    let inner = "env -u REDLOCK_RUN_SLOT redlock-run -w 10s --slots 3 -k job true";
+    let script = format!("echo $$; {}; {inner}", gate.wait());
+    let mut outer = sh(&server, &["--slots", "3"], &script).env("REDLOCK_RUN_SLOT", "3").spawn();
+    outer.job();
+    let mut pause = Run::on(&server, ["pause", KEY]).spawn();
+    pause.wait_for_stderr("waiting for job:slot:3");
+    gate.open();
+    outer.finish().any_output().expect_status(0);
+    pause.finish().any_output().expect_status(0);
 }
 
 #[test]

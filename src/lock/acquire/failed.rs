@@ -31,7 +31,10 @@ impl Acquisition<'_> {
         self.undo(self.started, interrupt)?;
         // A newcomer tries no other slot while anybody waits.
         let is_outside = self.line.place.rank == Rank::Outside && self.turn != Turn::Last;
-        let reserved = if is_outside { usize::MAX } else { self.line.place.reserved };
+        // A pause is meant for all slots, but takes only those that it knows of. A nested run must look at the others all
+        // the same: one may be its outer run's, for which the pause waits.
+        let is_paused = busy.occupant.is_pause() && self.options.outer_runs.is_empty();
+        let reserved = if is_outside || is_paused { usize::MAX } else { self.line.place.reserved };
         let Some(busy) = self.search.was_busy(busy, reserved) else {
             return Ok(self.search.narrow(self.nodes, &self.options.slots, interrupt)?);
         };
