@@ -21,7 +21,7 @@ const SECTIONS: &[(&str, &str)] = &[
 ];
 
 /// When the manual page was last changed in substance.
-const DATE: &str = "2026-12-25";
+const DATE: &str = "2026-12-26";
 
 pub(super) fn man() -> Result<Vec<u8>> {
     let mut page = Vec::new();
