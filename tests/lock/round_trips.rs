@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal::SIGTERM;
 
-use crate::support::flavour::Flavour;
+use crate::support::flavour::{Flavour, is_6_2_6_which};
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::SOON;
 use crate::support::{Proxy, Run, Server, wait_until};
@@ -86,7 +86,9 @@ fn an_attempt_on_a_held_lock_costs_one_round_trip() {
 /// A rising error count in Redis triggers monitoring alerts.
 #[test]
 fn holders_and_waiters_cause_no_error_replies() {
-    if !Flavour::Redis6_2.needed_to("count error replies") {
+    if !Flavour::Redis6_2.needed_to("count error replies")
+        || is_6_2_6_which("makes a run repeat renewals, as docs/redis.md says")
+    {
         return;
     }
     let server = Server::start();

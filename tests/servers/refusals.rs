@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use super::faults::refused;
-use crate::support::flavour::Flavour;
+use crate::support::flavour::{Flavour, is_6_2_6_which};
 use crate::support::jobs::{Gate, KEY, sh};
 use crate::support::server;
 use crate::support::wait::SOON;
@@ -108,7 +108,9 @@ fn a_replica_without_its_master_is_reported_in_each_phase() {
 
 #[test]
 fn a_lack_of_replicas_is_reported_in_each_phase() {
-    if !Flavour::Redis6_2.needed_to("apply min-replicas-to-write to scripts") {
+    if !Flavour::Redis6_2.needed_to("apply min-replicas-to-write to scripts")
+        || is_6_2_6_which("ignores min-replicas-to-write in scripts")
+    {
         return;
     }
     let begin = &["CONFIG SET min-replicas-to-write 1"];

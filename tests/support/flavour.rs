@@ -28,8 +28,7 @@ impl Flavour {
     }
 
     pub(super) fn of(program: &Path) -> Self {
-        let version = Command::new(program).arg0("redis-server").arg("--version").output();
-        let version = String::from_utf8_lossy(&version.expect("a redis-server").stdout).into_owned();
+        let version = version(program);
         let known = [("kvrocks", Self::Kvrocks), ("v=6.0", Self::Redis6_0), ("v=6.", Self::Redis6_2)];
         known.iter().find(|(mark, _)| version.contains(mark)).map_or(Self::Redis7, |(_, flavour)| *flavour)
     }
@@ -45,6 +44,21 @@ impl Flavour {
         super::skip("a test", &format!("{name} cannot {what}"));
         false
     }
+}
+
+/// Whether the tested server is Redis 6.2.6, which `make test-servers` uses. If so, reports the test as skipped: that
+/// server has this `flaw`.
+pub(crate) fn is_6_2_6_which(flaw: &str) -> bool {
+    let is = version(&program()).contains("v=6.2.6 ");
+    if is {
+        super::skip("a test", &format!("Redis 6.2.6 {flaw}"));
+    }
+    is
+}
+
+fn version(program: &Path) -> String {
+    let version = Command::new(program).arg0("redis-server").arg("--version").output();
+    String::from_utf8_lossy(&version.expect("a redis-server").stdout).into_owned()
 }
 
 /// `$REDIS_SERVER`, else `redis-server` from PATH, else Debian's binary under its other name.
