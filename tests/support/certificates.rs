@@ -39,7 +39,7 @@ signed elsewhere DNS:redis.example 30 -newkey ec -pkeyopt ec_paramgen_curve:P-25
 signed expired IP:127.0.0.1 -1 -newkey ec -pkeyopt ec_paramgen_curve:P-256
 "#;
 
-/// The name and content of each file. All tests get copies of the same, since they take half a second to make.
+/// The name and content of each file. All tests get copies of the same, since they are slow to make.
 fn generate() -> Vec<(OsString, Vec<u8>)> {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let output = Command::new("sh").args(["-c", GENERATE]).current_dir(dir.path()).output().expect("a shell");

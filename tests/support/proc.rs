@@ -147,7 +147,7 @@ fn pids() -> impl Iterator<Item = i32> {
 /// Tests ask this of every process, so it reads only as far as it must.
 fn parent(pid: i32) -> Option<i32> {
     let mut start = [0; 128];
-    let length = fs::File::open(format!("/proc/{pid}/stat")).ok()?.read(&mut start).ok()?;
+    let length = fs::File::open(file(pid, "stat")).ok()?.read(&mut start).ok()?;
     String::from_utf8_lossy(&start[..length]).rsplit_once(')')?.1.split(' ').nth(2)?.parse().ok()
 }
 
@@ -168,11 +168,10 @@ pub(crate) fn with_environment_since(entry: &str, first: i32) -> Vec<Process> {
 fn with_environment_among(entry: &str, may_have: impl Fn(i32) -> bool) -> Vec<Process> {
     let entry = format!("\0{entry}\0");
     let has_entry = |pid| {
-        // With room enough, it takes two reads.
+        // With room enough, it takes two reads. `take` keeps std from asking for the file's size first.
         let mut all = Vec::with_capacity(16 * 1024);
         all.push(0);
-        let _ = fs::File::open(format!("/proc/{pid}/environ"))
-            .map(|file| file.take(u64::MAX).read_to_end(&mut all));
+        let _ = fs::File::open(file(pid, "environ")).map(|file| file.take(u64::MAX).read_to_end(&mut all));
         // SAFETY: memmem(3) only reads, and within both lengths. Unlike a search in Rust, it is fast in a debug build.
         !unsafe { libc::memmem(all.as_ptr().cast(), all.len(), entry.as_ptr().cast(), entry.len()) }.is_null()
     };
