@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::cluster::Cluster;
 use crate::support::dns::{SLOW_NAME, with_slow_name};
 use crate::support::jobs::{KEY, SLEEPS};
-use crate::support::sentinels::{MASTER, SentinelGroup};
+use crate::support::sentinels::{MASTER, Sentinel, SentinelGroup};
 use crate::support::server::has;
 use crate::support::wait::SOON;
 use crate::support::{Outcome, Run, Server, wait_until};
@@ -120,6 +120,23 @@ fn a_hung_replica_with_priority_0_delays_no_lock() {
     watched.servers[1].pause();
     let hung = format!("replica 127.0.0.1:{}, which may", watched.servers[1].port());
     run(&watched.urls(), "0").stderr_contains(&hung).expect_status(69);
+}
+
+/// For about a second of a manual failover, only the leading Sentinel knows that a replica was promoted. The others
+/// show that replica with the role of a master, as they show the old master after a failover.
+#[test]
+fn a_replica_that_was_just_promoted_must_confirm() {
+    let watched = SentinelGroup::start(2, None, None);
+    let all_see = |fact: &str, value: &str, count: usize| {
+        let sees = |one: &Sentinel| one.replicas().iter().filter(|it| it[fact] == value).count() == count;
+        watched.sentinels.iter().all(sees)
+    };
+    wait_until("the Sentinels have asked both replicas", SOON, || all_see("master-host", "127.0.0.1", 2));
+    run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
+    watched.servers[1].redis.send(&["REPLICAOF", "NO", "ONE"]);
+    wait_until("the Sentinels see its new role", SOON, || all_see("role-reported", "master", 1));
+    let promoted = format!("replica 127.0.0.1:{}, which may", watched.servers[1].port());
+    run(&watched.urls(), "0").stderr_contains(&promoted).expect_status(69);
 }
 
 #[test]
