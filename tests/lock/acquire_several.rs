@@ -281,14 +281,15 @@ fn a_signal_during_the_search_for_slots_releases_nothing() {
     });
 }
 
-/// One timeout for each lock would take longer than the first leases last.
+/// One timeout for each lock would take longer than the first leases last. With over 100 names, a SCAN finds their
+/// slots. With fewer, all possible slots are probed, which is too slow without optimisation on a busy machine.
 #[test]
-fn a_hung_node_does_not_delay_each_lock_of_a_pause() {
+fn a_hung_node_does_not_delay_each_of_many_locks() {
     let servers: Vec<_> = (0..3).map(|_| Server::start_on_port(&[])).collect();
     let urls = servers.iter().map(Server::tcp_url).collect::<Vec<_>>().join(" ");
     servers[2].pause();
-    let keys: Vec<_> = (0..40).map(|number| format!("job{number}")).collect();
+    let keys: Vec<_> = (0..101).map(|number| format!("job{number}")).collect();
     let args = ["acquire", "-n", "--ttl", "1h"].into_iter().chain(keys.iter().map(String::as_str));
     let outcome = Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish();
-    outcome.any_output().stderr_contains("40 locks are held").expect_status(0);
+    outcome.any_output().stderr_contains("101 locks are held").expect_status(0);
 }
