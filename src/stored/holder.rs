@@ -187,6 +187,14 @@ impl LockValue {
         self.token
     }
 
+    /// The same value with a [numbered](Token::numbered) token.
+    pub fn numbered(&self, number: u32) -> Self {
+        let token = self.token.numbered(number);
+        let text =
+            String::from_utf8_lossy(&self.text).replacen(&self.token.to_string(), &token.to_string(), 1);
+        Self { token, holder: self.holder.clone(), text: text.into_bytes() }
+    }
+
     /// The holder as the value has it: with the time of the attempt, and perhaps a shorter note.
     pub const fn holder(&self) -> &Holder {
         &self.holder

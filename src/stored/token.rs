@@ -47,6 +47,12 @@ impl Token {
         format!("{:08x}", self.0.as_fields().0)
     }
 
+    /// This token with `number` as its first eight digits. The scripts know the tokens of one pause by their other
+    /// digits, and order them by this number.
+    pub fn numbered(self, number: u32) -> Self {
+        Self::from(self.0.as_u128() & u128::MAX >> u32::BITS | u128::from(number) << (u128::BITS - u32::BITS))
+    }
+
     /// A token for a lock that is not renewed. It embeds the expiry time, which can then be read without Redis.
     pub fn running_out(at: SystemTime) -> Self {
         let since_1970 = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();

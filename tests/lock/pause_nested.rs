@@ -198,14 +198,47 @@ fn resume_says_that_it_has_failed_if_the_pause_still_waits_but_not_if_that_was_k
     // The pause's own entry at a lock that it holds is no waiter.
     fleet.run("status --json a").finish().stdout_contains(r#""waiting":[]"#).expect_status(0);
     for names in ["a b", "a"] {
-        let outcome = fleet.run(&format!("resume {names}")).finish().stderr_contains("is still in progress");
-        outcome.stderr_contains(&format!("kill {}", pause.pid())).expect_status(75);
+        let outcome = fleet.run(&format!("resume {names}")).finish().stderr_contains("has paused it again");
+        outcome.stderr_contains(&format!("(pid {})", pause.pid())).expect_status(75);
         wait_until("the pause has the free lock again", SOON, || fleet.0[0].redis.exists("a"));
     }
     pause.signal(SIGKILL);
     drop(pause.finish().any_output());
     fleet.run("resume a b").finish().stderr_contains("resumed job 'a'").expect_status(0);
     assert!(!fleet.0[0].redis.exists("a"));
+}
+
+/// A request on a connection that the pause has given up can arrive at any later time. The test sends each step again.
+#[test]
+fn a_late_request_does_not_undo_a_complete_pause() {
+    for (nodes, step) in [(1, "hold"), (3, "hold"), (3, "stand")] {
+        let fleet = Fleet::of(nodes);
+        let (gate, proxy) = (fleet.gate(), Proxy::on_socket(&fleet.0[0]));
+        let job = fleet.job("-k a", &gate, "true");
+        let urls = fleet.urls().replace(&fleet.0[0].url(), proxy.url());
+        let pause = fleet.run("pause a").env("REDLOCK_RUN_URL", urls).spawn();
+        let requests = || {
+            let (sent, mut parser) = (proxy.seen().requests, redis::Parser::new());
+            let mut sent = sent.as_slice();
+            let commands =
+                std::iter::from_fn(|| redis::from_redis_value(parser.parse_value(&mut sent).ok()?).ok());
+            commands.filter(|words: &Vec<String>| words.iter().any(|word| word == step)).collect::<Vec<_>>()
+        };
+        wait_until("the pause has sent the step", SOON, || !requests().is_empty());
+        gate.open();
+        [job, pause].into_iter().for_each(succeeds);
+        let late = requests().swap_remove(0);
+        for server in &fleet.0 {
+            server.redis.send(&late.iter().map(String::as_str).collect::<Vec<_>>());
+            // The late request has also written an entry, which would keep runs out for some seconds.
+            server.redis.send(&["DEL", "a:intent"]);
+        }
+        fleet
+            .run("-k other -- redlock-run -n -k a true")
+            .finish()
+            .stderr_contains("is paused")
+            .expect_status(75);
+    }
 }
 
 #[test]
