@@ -159,3 +159,26 @@ fn acquire_inside_a_run_of_the_same_key_does_not_wait_for_ever() {
         }
     }
 }
+
+#[test]
+fn acquire_inside_a_run_of_another_key_waits_for_its_own_earlier_lock() {
+    let server = Server::start();
+    let acquire = "redlock-run acquire --ttl 1s other";
+    let script = format!("REDLOCK_RUN_HELD=\"$REDLOCK_RUN_HELD $({acquire})\" {acquire} >/dev/null");
+    sh(&server, &[], &script).finish().expect_status(0);
+}
+
+/// The permissions that earlier versions needed do not cover the key of the wait queue.
+#[test]
+fn further_slots_work_if_optional_keys_are_denied() {
+    let all_but_the_queue =
+        "~job ~job:fence ~job:wake ~job:last ~job:slot:2 ~job:slot:2:fence ~job:slot:2:wake";
+    for keys in [all_but_the_queue, "~job ~job:slot:*"] {
+        let server = Server::start();
+        let user = format!("ACL SETUSER jobs on >S3cret +@all {keys}");
+        server.redis.send(&user.split(' ').collect::<Vec<_>>());
+        let inner = "env -u REDLOCK_RUN_SLOT redlock-run -n --user jobs -k job printenv REDLOCK_RUN_SLOT";
+        let outer = sh(&server, &["--slots", "2", "--user", "jobs"], inner).env("REDLOCK_RUN_SLOT", "2");
+        outer.env("REDLOCK_RUN_PASSWORD", "S3cret").finish().stdout("2\n").expect_status(0);
+    }
+}

@@ -4,8 +4,10 @@
 //! then look at the first. So at least one of the two sees the other.
 
 use super::Acquisition;
-use crate::client::Interrupt;
+use crate::client::{Denied, FaultKind, Interrupt};
 use crate::clock::BootTime;
+use crate::key::SideKey;
+use crate::lock::everywhere::does_without;
 use crate::lock::options::{NotAcquired, Progress};
 use crate::lock::round::{decision, is_decided};
 use crate::protocol::LookForPause;
@@ -33,7 +35,14 @@ impl Acquisition<'_> {
             (outcome, None) => {
                 // Without a pause, only data that is no lock counts as a "no".
                 let Err(fault) = outcome else { return Ok(true) };
+                if does_without(self.nodes, &[SideKey::Queue, SideKey::Wake], &fault) {
+                    return self.is_free_of_pauses(interrupt, report);
+                }
                 self.undo_and_go_on(interrupt)?;
+                if fault.kind == FaultKind::Denied(Denied::Key) {
+                    // The first slot itself is denied, and its hint is the right one.
+                    return Err(NotAcquired::Fault(fault));
+                }
                 self.after_fault(fault, interrupt, report)?;
             }
         }
