@@ -62,14 +62,25 @@ pub fn is_redis_url(text: &[u8]) -> bool {
 }
 
 /// The first word of a command. Unless a file has that name, the word may be a whole command line in quotes, or an
-/// assignment such as `PASSWORD=…`, so it is cut at the first space or `=`.
+/// assignment such as `PASSWORD=…`, so it is cut at the first space or `=` that is not part of an existing path.
 pub fn without_arguments(program: &OsStr) -> Vec<u8> {
     let word = without_password(program.as_bytes());
-    let end = word.iter().position(|byte| byte.is_ascii_whitespace() || *byte == b'=');
-    match end.filter(|_| !Path::new(program).exists()) {
+    match end_of_name(&word) {
         Some(end) => [&word[..=end], HIDDEN].concat(),
         None => word.into_owned(),
     }
+}
+
+/// Like [`without_arguments`], but does not show that something was cut off.
+pub fn only_name(program: &[u8]) -> Vec<u8> {
+    let word = without_password(program);
+    word[..end_of_name(&word).unwrap_or(word.len())].to_vec()
+}
+
+fn end_of_name(word: &[u8]) -> Option<usize> {
+    let existing = Path::new(OsStr::from_bytes(word)).ancestors().find(|path| path.exists());
+    let known = existing.map_or(0, |path| path.as_os_str().len());
+    (known..word.len()).find(|at| word[*at].is_ascii_whitespace() || word[*at] == b'=')
 }
 
 #[cfg(test)]

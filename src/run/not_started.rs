@@ -7,7 +7,7 @@ use crate::config::RunConfig;
 use crate::duration::millis;
 use crate::exit_status::ExitStatus;
 use crate::protocol::RecordNotStarted;
-use crate::secrets::without_password;
+use crate::secrets::only_name;
 use crate::stored::{Holder, Record, RunEnd};
 use std::time::SystemTime;
 
@@ -28,8 +28,7 @@ pub(super) fn record(config: &RunConfig, nodes: &mut Nodes, status: ExitStatus) 
 /// A command that cannot be found may be a whole shell line, an assignment or a URL, so only its first word is stored. The
 /// rest may contain a password.
 fn program_name(command: &[u8]) -> String {
-    let command = without_password(command);
-    let command = String::from_utf8_lossy(&command);
-    let word = command.split(|sign: char| sign == '=' || sign.is_whitespace()).next().unwrap_or_default();
-    Holder::new("", "", 0, word.rsplit('/').next().unwrap_or(word), None).program
+    let name = only_name(command);
+    let name = String::from_utf8_lossy(&name);
+    Holder::new("", "", 0, name.rsplit('/').next().unwrap_or(&name), None).program
 }

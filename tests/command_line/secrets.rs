@@ -1,6 +1,6 @@
 //! No message repeats an argument of the user's command, the password of a URL, or a private key.
 
-use crate::support::{Outcome, Run, Server};
+use crate::support::{JobDir, Outcome, Run, Server};
 
 const SECRET: &str = "S3cret";
 
@@ -28,6 +28,9 @@ fn no_message_repeats_an_argument_of_the_command() {
         ("PW=S3cret dump --key db", "'PW=…' was read as the command", 64),
         ("--key db -- 'dump -pS3cret db'", "'dump …': command not found", 127),
         ("--key db --schedule '0 3 * * * dump -pS3cret' true", "five fields, not 7", 64),
+        ("--key db --schedule '@daily dump -pS3cret' true", "five fields, not 3", 64),
+        ("--key db --schedule '@daily dump -u root -pS3cret' true", "--schedule: ", 64),
+        ("--key db --schedule '@every 1h dump -pS3cret' true", "--schedule: ", 64),
     ] {
         run(&server, line).stderr_contains(shown).expect_status(status);
     }
@@ -105,4 +108,15 @@ fn no_argument_of_a_missing_command_is_stored() {
         run(&server, "status --json job").expect_status(1);
         server.redis.send(&["FLUSHALL"]);
     }
+}
+
+#[test]
+fn a_space_in_the_name_of_a_folder_is_not_taken_for_an_argument() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    let folder = dir.path().join("my app");
+    std::fs::create_dir(&folder).expect("a folder");
+    run(&server, &format!("--schedule @daily -k job -- '{}/dump -pS3cret'", folder.display()))
+        .stderr_contains("my app/dump …': command not found")
+        .expect_status(127);
+    run(&server, "status --json job").stdout_contains(r#""dump""#).expect_status(1);
 }
