@@ -57,6 +57,8 @@ fn a_refusal_still_exits_77_where_leaving_out_would_hide_a_job() {
     let nothing = as_viewer(&server, &["status", "--failed", "user:*"]).finish();
     nothing.check(!nothing.stderr_text().contains("ACL SETUSER"), "no offer of another application's data");
     nothing.stderr_contains("'user:1', which is named like a lock").expect_status(77);
+    let one_of_two = as_viewer(&server, &["status", "--failed", "jobs:*", "user:*"]).finish();
+    one_of_two.any_output().stderr_contains("'user:1', which is named like a lock").expect_status(77);
     server.redis.send(&["ACL", "SETUSER", "viewer", "resetkeys", "%R~jobs:a"]);
     as_viewer(&server, &["status", "--failed"]).finish().stderr_contains("%R~jobs:a:* ").expect_status(77);
 }

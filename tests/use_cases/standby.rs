@@ -2,7 +2,7 @@
 
 mod supervised;
 
-use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGTERM};
+use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGSTOP, SIGTERM};
 use serde_json::json;
 
 use super::fleet::{DAY, Fleet, Holding};
@@ -170,6 +170,19 @@ fn a_daemon_whose_only_host_is_lost_is_down_as_soon_as_the_lock_is_free() {
     assert_eq!(fleet.status(&["--overdue"]), (1, "job: down\n".to_owned()));
     fleet.pass(390 * DAY);
     fleet.is_red("no end");
+}
+
+#[test]
+fn a_daemon_whose_leader_is_lost_is_not_down_while_a_standby_waits() {
+    let fleet = Fleet::new(1);
+    let first = leader(&fleet);
+    let next = standing_by(&fleet);
+    wait_until("it waits", SOON, || fleet.nodes[0].waiters() == 1);
+    next.signal(SIGSTOP);
+    first.run.lose_host();
+    fleet.nodes[0].redis.send(&["DEL", KEY]);
+    let (code, report) = fleet.status(&["--failed"]);
+    assert!(code == 1 && report.contains("no end") && !report.contains("down"), "{report}");
 }
 
 #[test]
