@@ -25,6 +25,7 @@ local lock_key = require('lock_key')
 local nesting = require('nesting')
 local server = require('server')
 local wait_queue = require('wait_queue')
+local waiting_pause = require('waiting_pause')
 
 local keys = server.name_keys(KEYS, {'lock', 'wake', 'fence', 'queue'})
 local token, outer_tokens, ttl, value = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
@@ -33,4 +34,10 @@ local waiter = wait_queue.waiter(ARGV[5], ARGV[6], ARGV[7], ARGV[8], ARGV[9])
 local lock = lock_key.read(keys.lock)
 local outer = nesting.joinable_holder(lock, token, outer_tokens)
 if outer then return attempt.join(keys, lock, token, outer, ttl) end
-return attempt.take_inside(keys, lock, waiter, outer_tokens, value, ttl)
+if nesting.is_inside_reader(lock, outer_tokens) then return lock_key.write_error(keys) or {'inside a reader'} end
+
+local is_behind, place, gives_way = waiting_pause.check_or_enter(keys, lock, waiter, outer_tokens)
+if is_behind or lock.type ~= 'none' and not gives_way then return attempt.busy(keys, lock, place) end
+if value == '' then return lock_key.write_error(keys) or {'free'} end
+if gives_way then lock = lock_key.take_from_waiting_pauses(lock) end
+return attempt.take(keys, lock, value, ttl)
