@@ -272,3 +272,20 @@ fn a_pause_that_gives_up_names_the_cure_for_a_wait_through_a_third_lock() {
     gate.open();
     [third, parent, pause].into_iter().for_each(succeeds);
 }
+
+/// The job needs a lock that a short pause has, and a long pause waits for that job.
+#[test]
+fn a_waiting_pause_does_not_prolong_a_complete_one() {
+    for is_short_first in [true, false] {
+        let fleet = Fleet::of(1);
+        let gate = fleet.gate();
+        let parent = fleet.job("-k parent", &gate, "redlock-run -k child true");
+        let short = || succeeds(fleet.run("pause --for 3s child").spawn());
+        is_short_first.then(short);
+        let long = fleet.waiting_pause("parent child");
+        (!is_short_first).then(short);
+        gate.open();
+        [parent, long].into_iter().for_each(succeeds);
+        fleet.run("-n -k child true").finish().stderr_contains("is paused").expect_status(75);
+    }
+}

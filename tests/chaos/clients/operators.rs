@@ -85,8 +85,8 @@ pub(super) fn pause(context: &Context, rng: &mut Rng) {
         call.options.push(format!("--wait={}ms", rng.number(50..500)));
     }
     call.execute(context, &Launch { signal_chance: context.mix.signal_chance(), ..Launch::default() }, rng);
-    // A pause that gives up must take itself back, unless a second pause has joined it. The second one is resumed, or
-    // it lasts for the longer of the two times. So where that is long, every pause is followed by `resume`.
+    // Two complete pauses of one lock last for the longer of their times, and so does a pause that fails after it has
+    // completed a part of its locks. So where that time is long, every pause is followed by `resume`.
     let is_resumed =
         call.has_succeeded() && !expires || call.ttl >= PAUSE_OVER_FAILOVER || context.mix == Mix::CalmFleet;
     let length = if expires { call.ttl } else { millis(rng.number(50..400)) };
