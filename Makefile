@@ -29,9 +29,11 @@ test: compiler ## run all tests, each against a private redis-server (fetched wh
 	REDIS_SERVER="$$server" TMPDIR="$(TARGET)/tmp" REDLOCK_SKIPPED="$(SKIPPED)" cargo test --locked --no-fail-fast $(ARGS); \
 	status=$$?; scripts/list-skipped "$(SKIPPED)"; exit $$status
 
+# The test of 1,200 readers runs alone, because starting them delays the others beyond their time limits.
 .PHONY: test-slow
 test-slow: ## run the tests that take over 30 s each; ARGS for the tests
-	REDLOCK_SLOW=1 $(MAKE) test ARGS='--test tests -- ::slow_ $(ARGS)'
+	REDLOCK_SLOW=1 $(MAKE) test ARGS='--test tests -- ::slow_readers $(ARGS)'
+	REDLOCK_SLOW=1 $(MAKE) test ARGS='--test tests -- ::slow_ --skip ::slow_readers $(ARGS)'
 
 # Two tests expect the version without its commit.
 .PHONY: test-built

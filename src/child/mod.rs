@@ -82,7 +82,7 @@ pub use end::{End, EndReason, JobStatus, Trigger};
 pub use guard::ReleaseLock;
 pub use host::{StartError, try_host};
 pub use launch::Policy;
-pub use process::was_started_by;
+pub use process::ancestor_among;
 pub use shared_state::SharedState;
 pub use signals::{Arrived, Signals, signal_name, signal_number};
 pub use start::Prepared;

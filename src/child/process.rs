@@ -71,17 +71,19 @@ pub(super) fn all_before(limit: BootTime) -> Option<Vec<Process>> {
     Some(found)
 }
 
-/// Whether `pid` is an ancestor of this process whose command line has `word` in it.
-pub fn was_started_by(pid: u32, word: &[u8]) -> bool {
-    let mut ancestor = std::process::id().cast_signed();
-    while let Some(process) = Process::read(ancestor).filter(|process| process.parent > 0) {
-        ancestor = process.parent;
-        if Ok(pid) == u32::try_from(ancestor) {
-            let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            return words.windows(word.len()).any(|part| part == word);
-        }
+/// The nearest ancestor of this process that is among `pids`, and whose command line has `word` in it. Reads each
+/// ancestor only once, because `pids` may be hundreds of readers.
+pub fn ancestor_among(pids: &[u32], word: &[u8]) -> Option<u32> {
+    if pids.is_empty() {
+        return None;
     }
-    false
+    let parent =
+        |pid: &u32| u32::try_from(Process::read(pid.cast_signed())?.parent).ok().filter(|pid| *pid > 0);
+    let has_word = |pid: &u32| {
+        let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        words.windows(word.len()).any(|part| part == word)
+    };
+    std::iter::successors(parent(&std::process::id()), parent).filter(|pid| pids.contains(pid)).find(has_word)
 }
 
 /// Parses `/proc/PID/stat`. The process name in it may contain spaces and parentheses.

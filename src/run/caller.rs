@@ -1,6 +1,6 @@
 //! Finds out whether the holder of a lock is the run that has started us.
 
-use crate::child::was_started_by;
+use crate::child::ancestor_among;
 use crate::key::Key;
 use crate::lock::LockOptions;
 use crate::protocol::{Busy, LockMode};
@@ -16,6 +16,6 @@ pub fn started_by_holder(options: &LockOptions, key: &Key, busy: &Busy) -> Optio
     };
     let readers = busy.readers.iter().filter(|reader| !can_pass(reader)).map(|reader| &reader.holder);
     let holders = busy.occupant.holder().into_iter().chain(readers);
-    let mut pids = holders.filter(|holder| holder.host() == options.holder.host()).map(|holder| holder.pid);
-    pids.find(|pid| was_started_by(*pid, key.as_bytes()))
+    let pids = holders.filter(|holder| holder.host() == options.holder.host()).map(|holder| holder.pid);
+    ancestor_among(&pids.collect::<Vec<_>>(), key.as_bytes())
 }

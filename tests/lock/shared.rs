@@ -285,7 +285,7 @@ fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
         return;
     }
     let (server, dir) = (Server::start_with(&["--maxclients", "4000"]), JobDir::new());
-    let reader = "redlock-run -q -s -k job -c 'echo >>started; exec sleep 600'; echo $? >>ended";
+    let reader = "redlock-run -q -s -k job -c 'echo $$ >>started; exec sleep 600'; echo $? >>ended";
     let script =
         format!(": >started; : >ended; for n in $(seq 1200); do ({reader}) & sleep 0.01; done; echo; wait");
     let mut readers =
