@@ -48,9 +48,13 @@ impl Cluster {
                     .query::<String>(&["INFO"])
                     .contains("master_link_status:up")
             });
-            // A replica counts for locks only after its first acknowledgement, which may take a second.
-            let acknowledged: u64 = cluster.servers[replica].redis.query(&["WAIT", "1", "20000"]);
-            assert_eq!(acknowledged, 1, "the replica acknowledges writes");
+            // A replica counts for locks only once it has acknowledged a write, which may take a second.
+            let master = &cluster.servers[replica].redis;
+            master.send(&["FLUSHALL"]);
+            wait_until("the replica has acknowledged a write", SOON, || {
+                let links: String = master.query(&["INFO", "replication"]);
+                links.contains("state=online,offset=") && !links.contains(",offset=0,")
+            });
         }
         wait_until("each server knows all replicas", SOON, || {
             let known = |server: &Server| server.redis.query::<String>(&["CLUSTER", "NODES"]);
