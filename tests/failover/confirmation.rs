@@ -98,7 +98,7 @@ fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
     stays("the first waiter has its entry", Duration::from_secs(2), || {
         waiters.has(&runs[0]) || has_stalled()
     });
-    master.send(&["ACL", "SETUSER", "default", "+@all"]);
+    master.send(&["ACL", "SETUSER", "default", "+psync"]);
     all_succeed(runs);
     assert!(waiters.served() == "1 2 3" || has_stalled(), "served {}", waiters.served());
 }

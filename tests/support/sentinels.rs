@@ -149,7 +149,8 @@ impl SentinelGroup {
         });
     }
 
-    /// Cuts the replicas off from the master; clients do not notice.
+    /// Cuts the replicas off from the master; clients do not notice. To end that, allow only `PSYNC` again: a replica
+    /// that has fallen back to `SYNC` never acknowledges a write.
     pub(crate) fn cut_off_replicas(&self) {
         let master = &self.servers[self.master().expect("a master")].redis;
         master.send(&["ACL", "SETUSER", "default", "-psync", "-sync"]);

@@ -158,7 +158,8 @@ impl Replicated {
                 server.start_again();
             }
             OfGroup::MasterFreeze | OfGroup::ReplicaFreeze => server.resume(),
-            OfGroup::Split => send(server, &["ACL", "SETUSER", "default", "+@all"]),
+            // `SYNC` stays denied, because a replica that falls back to it never acknowledges a write.
+            OfGroup::Split => send(server, &["ACL", "SETUSER", "default", "+psync"]),
             OfGroup::Failover | OfGroup::Resharding => {}
         }
         if let Some(sentinels) = &self.sentinels {
