@@ -40,7 +40,7 @@ impl Acquisition<'_> {
                 }
                 self.undo_and_go_on(interrupt)?;
                 if fault.kind == FaultKind::Denied(Denied::Key) {
-                    // The first slot itself is denied, and its hint is the right one.
+                    // The first slot itself is denied. `after_fault` would probe our own slot, and so name the wrong key.
                     return Err(NotAcquired::Fault(fault));
                 }
                 self.after_fault(fault, interrupt, report)?;

@@ -1,48 +1,14 @@
-//! Addresses of Redis as users write them.
+//! Reads the addresses of Redis as users write them.
 //!
 //! Common libraries ignore parts that they do not know (`?db=3`, a name without a password), and then lock in the wrong
 //! database, or as another user. Here every part is either understood or refused. No message ever contains a password.
 
-use crate::escape::{escape, quote};
+use super::{Address, Credentials, DEFAULT_PORT, Endpoint};
 use percent_encoding::{CONTROLS, percent_decode_str, utf8_percent_encode};
 use std::ffi::OsString;
-use std::fmt;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use url::{ParseError, Url};
-
-pub const DEFAULT_PORT: u16 = 6379;
-
-/// Where to connect.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Endpoint {
-    /// Host name or IP address, and port.
-    Tcp(String, u16),
-    Unix(PathBuf),
-    /// The master that Sentinels know by this name.
-    Master(String),
-}
-
-/// How we log in to Redis.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Credentials {
-    /// `None`: `AUTH` gets only the password.
-    pub user: Option<String>,
-    pub password: Option<Vec<u8>>,
-    /// Where the password comes from, printable.
-    pub origin: String,
-    /// What may be wrong with the password, to be shown if Redis refuses it.
-    pub likely_mistake: Option<&'static str>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
-    pub endpoint: Endpoint,
-    pub tls: bool,
-    pub database: u32,
-    /// The user and password given in the address, if any.
-    pub credentials: Credentials,
-}
 
 /// Why a text is not an address. Contains nothing that could be a part of a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -93,31 +59,6 @@ impl AddressError {
             }
             _ => "as in redis://:PASSWORD@host:6379/0, host:6379, [::1]:6379 or unix:///run/redis.sock",
         }
-    }
-}
-
-/// Hides the user too: in the common mistake `redis://PASSWORD@host`, the password is parsed as the user.
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Credentials(…)")
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(host, port) if host.contains(':') => write!(f, "[{host}]:{port}"),
-            Self::Tcp(host, port) => write!(f, "{}:{port}", escape(host.as_bytes())),
-            Self::Unix(path) => f.write_str(&escape(path.as_os_str().as_encoded_bytes())),
-            Self::Master(name) => write!(f, "master {}", quote(name.as_bytes())),
-        }
-    }
-}
-
-/// For messages: without credentials.
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.endpoint.fmt(f)
     }
 }
 

@@ -1,0 +1,67 @@
+//! Where a Redis is, how we log in, and how messages show that. `parse` reads an address from a text.
+
+mod parse;
+
+pub use parse::AddressError;
+
+use crate::escape::{escape, quote};
+use std::fmt;
+use std::path::PathBuf;
+
+pub const DEFAULT_PORT: u16 = 6379;
+
+/// Where to connect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Endpoint {
+    /// Host name or IP address, and port.
+    Tcp(String, u16),
+    Unix(PathBuf),
+    /// The master that Sentinels know by this name.
+    Master(String),
+}
+
+/// How we log in to Redis.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Credentials {
+    /// `None`: `AUTH` gets only the password.
+    pub user: Option<String>,
+    pub password: Option<Vec<u8>>,
+    /// Where the password comes from, printable.
+    pub origin: String,
+    /// What may be wrong with the password, to be shown if Redis refuses it.
+    pub likely_mistake: Option<&'static str>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Address {
+    pub endpoint: Endpoint,
+    pub tls: bool,
+    pub database: u32,
+    /// The user and password given in the address, if any.
+    pub credentials: Credentials,
+}
+
+/// Hides the user too: in the common mistake `redis://PASSWORD@host`, the password is parsed as the user.
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credentials(…)")
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(host, port) if host.contains(':') => write!(f, "[{host}]:{port}"),
+            Self::Tcp(host, port) => write!(f, "{}:{port}", escape(host.as_bytes())),
+            Self::Unix(path) => f.write_str(&escape(path.as_os_str().as_encoded_bytes())),
+            Self::Master(name) => write!(f, "master {}", quote(name.as_bytes())),
+        }
+    }
+}
+
+/// For messages: without credentials.
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.endpoint.fmt(f)
+    }
+}
