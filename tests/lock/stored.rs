@@ -10,11 +10,12 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 4] = [
+const RELEASES: [&str; 5] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
     include_str!("../fixtures/stored-3145d06"),
+    include_str!("../fixtures/stored-b31b2f8"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
