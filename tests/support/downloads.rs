@@ -43,6 +43,12 @@ pub(crate) fn promtool(test: &str) -> Option<PathBuf> {
     if is_installed { Some("promtool".into()) } else { from_debian(test, "prometheus", "usr/bin/promtool") }
 }
 
+/// The path of Lua 5.4. If it is not available, reports `test` as skipped.
+pub(crate) fn lua_5_4(test: &str) -> Option<PathBuf> {
+    let is_installed = succeeds(Command::new("lua5.4").arg("-v"));
+    if is_installed { Some("lua5.4".into()) } else { from_debian(test, "lua5.4", "usr/bin/lua5.4") }
+}
+
 /// A program of a Debian package. The package is only unpacked, because installing it would start its daemon.
 fn from_debian(test: &str, package: &str, program: &str) -> Option<PathBuf> {
     let home = home(package);

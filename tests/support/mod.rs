@@ -33,7 +33,7 @@ pub(crate) mod program;
 pub(crate) mod proxy;
 pub(crate) mod pty;
 pub(crate) mod pump;
-mod resp;
+pub(crate) mod resp;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod rng;
 pub(crate) mod run;

@@ -11,7 +11,7 @@ pub(super) fn length_of_command(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Whether the whole command `bytes` is called `name`.
-pub(super) fn is_called(bytes: &[u8], name: &str) -> bool {
+pub(crate) fn is_called(bytes: &[u8], name: &str) -> bool {
     let first = number_line(bytes, 0).and_then(|(_, at)| number_line(bytes, at));
     first.is_some_and(|(length, at)| bytes[at..at + length].eq_ignore_ascii_case(name.as_bytes()))
 }
