@@ -115,3 +115,22 @@ fn error_text_from_the_server_is_escaped_and_truncated() {
     outcome.check(text.len() < 1000, "a truncated message");
     refused(outcome, 69, "OOM");
 }
+
+/// Older versions of Redis Enterprise reply `ERR CROSSSLOT …`.
+#[test]
+fn a_code_means_the_same_behind_err() {
+    for error in [
+        "CROSSSLOT Keys in request don't hash to the same slot (command='EVAL', key='job:wake')",
+        "READONLY You can't write against a read only replica.",
+        "TRYAGAIN Multiple keys request during rehashing of slot",
+        "WRONGTYPE Operation against a key holding the wrong kind of value",
+        "NOPERM no access",
+    ] {
+        let [plain, behind_err] = ["", "ERR "].map(|prefix| {
+            let fake = Fake::answering(&format!("-{prefix}{error}\r\n"));
+            let outcome = Run::without_url(["-u", &fake.url(), "-n", "-k", KEY, "true"]).finish();
+            (outcome.code(), outcome.stderr_text().replace(&fake.url()["unix://".len()..], ""))
+        });
+        assert_eq!(behind_err, plain);
+    }
+}
