@@ -27,6 +27,10 @@ jobs:
           test "v$(scripts/version)" = "$GITHUB_REF_NAME"
           scripts/release-notes "${GITHUB_REF_NAME#v}" >"$RUNNER_TEMP/notes.md"
       - run: make dist
+        env:
+          # The maintainer of the packages. The default is root at the build host, which lintian rejects.
+          DEBFULLNAME: ${{ github.repository_owner }}
+          DEBEMAIL: ${{ github.repository_owner_id }}+${{ github.repository_owner }}@users.noreply.github.com
       - name: Attach the packages and their checksums to a release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -23,10 +23,17 @@ fn in_shell(dir: &JobDir, line: &str) -> Outcome {
 
 /// Builds a package whose program is a stub that prints "packed".
 pub(crate) fn pack(format: &str) -> JobDir {
+    pack_with("", format)
+}
+
+/// `variables` are assignments of the shell.
+fn pack_with(variables: &str, format: &str) -> JobDir {
     let dir = JobDir::new();
     fs::create_dir(dir.path().join("x86_64")).expect("a directory");
     write_executable(&dir.path().join("x86_64/redlock-run"), "#!/bin/sh\necho packed\n", 0o755);
-    in_shell(&dir, &format!("{REPO_ROOT}/scripts/package x86_64 {format}")).any_output().expect_status(0);
+    in_shell(&dir, &format!("{variables} {REPO_ROOT}/scripts/package x86_64 {format}"))
+        .any_output()
+        .expect_status(0);
     dir
 }
 
@@ -94,6 +101,26 @@ fn a_package_contains_a_config_template_and_no_file_in_etc() {
         }
         assert!(!files.contains("/etc"), "{files}");
     }
+}
+
+/// lintian rejects a package whose maintainer is root at the build host.
+#[test]
+fn the_release_workflow_names_the_maintainer() {
+    if tools::find("the_release_workflow_names_the_maintainer", "dpkg-deb").is_none() {
+        return;
+    }
+    let workflow = fs::read_to_string(Path::new(REPO_ROOT).join(".github/workflows/release.yml"));
+    let workflow = workflow.expect("the workflow").replace("${{ github.repository_owner_id }}", "7");
+    let workflow = workflow.replace("${{ github.repository_owner }}", "R&D");
+    let step = workflow.split("      - ").find(|step| step.starts_with("run: make dist")).expect("the step");
+    let variables = step
+        .lines()
+        .filter_map(|line| line.trim().split_once(": "))
+        .filter(|(name, _)| name.starts_with("DEB"));
+    let variables: Vec<_> = variables.map(|(name, value)| format!("{name}='{value}'")).collect();
+    in_shell(&pack_with(&variables.join(" "), "deb"), "dpkg-deb --field dist/*.deb Maintainer")
+        .stdout("R&D <7+R&D@users.noreply.github.com>\n")
+        .expect_status(0);
 }
 
 /// apt and dnf must consider every later build newer.
