@@ -13,12 +13,12 @@ groups:
           summary: "redlock-run status --metrics has not succeeded for five minutes {{ with $labels.instance }}on {{ . }}{{ end }}"
 
       # A takeover that works pages nobody: this alert waits while the next run holds the lock. It does not wait for a
-      # pause, or for a daemon with --standby, because those do not end by themselves.
+      # pause, because a pause repairs nothing.
       - alert: JobFailed
         expr: |
           max by (lock) (
             redlock_run_failed
-              unless (redlock_run_held == 1 unless redlock_run_paused == 1 unless redlock_run_standby == 1)
+              unless (redlock_run_held == 1 unless redlock_run_paused == 1)
               unless on (instance) instance:redlock_run_stale:age_seconds
           ) == 1
         for: 2m
@@ -31,6 +31,30 @@ groups:
         for: 12h
         annotations:
           summary: "{{ $labels.lock }} has been failing for 12 hours"
+
+      # A single crash counts as a failure for up to ten minutes after the takeover, so this alert waits for longer.
+      - alert: DaemonKeepsCrashing
+        expr: |
+          max by (lock) (
+            redlock_run_failed and redlock_run_standby == 1
+              unless redlock_run_overdue == 1
+              unless on (instance) instance:redlock_run_stale:age_seconds
+          ) == 1
+        for: 15m
+        annotations:
+          summary: "The daemon {{ $labels.lock }} crashes again and again"
+
+      # Remove this alert if you run a daemon on a single host on purpose.
+      - alert: DaemonWithoutStandby
+        expr: |
+          max by (lock) (
+            redlock_run_waiting and redlock_run_standby == 1 and redlock_run_held == 1
+              unless redlock_run_paused == 1
+              unless on (instance) instance:redlock_run_stale:age_seconds
+          ) == 0
+        for: 15m
+        annotations:
+          summary: "No host stands by to take over the daemon {{ $labels.lock }}"
 
       - alert: JobOverdue
         expr: |
@@ -61,8 +85,24 @@ groups:
         annotations:
           summary: "Redis has no run of {{ $labels.lock }}: the job has never run, or Redis has lost its data"
 
+      # The lock has no other gauge meanwhile, so no other alert can fire for it.
+      - alert: JobUnreadable
+        expr: max by (lock) (redlock_run_unreadable unless on (instance) instance:redlock_run_stale:age_seconds) == 1
+        for: 10m
+        annotations:
+          summary: "The state of {{ $labels.lock }} is unknown: finish the resharding that moves its hash slot"
+
+      # A lock that ./crontab names has gauges even if Redis knows nothing of it, so it counts only if it is known.
       - alert: NoJobKnown
-        expr: absent(redlock_run_held)
+        expr: |
+          absent(
+            (redlock_run_held or redlock_run_unreadable)
+              unless redlock_run_known == 0
+              unless on (instance) instance:redlock_run_stale:age_seconds
+          )
+          and on () (
+            node_textfile_mtime_seconds{file=~"(.*/)?redlock-run.prom"} unless on (instance) instance:redlock_run_stale:age_seconds
+          )
         for: 5m
         annotations:
           summary: "No lock is known: Redis has lost its data, or the metrics come from another one"

@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::examples::example;
+use crate::support::cluster::Cluster;
 use crate::support::past::pass;
 use crate::support::{JobDir, Run, Server, downloads};
 
@@ -82,19 +83,25 @@ fn assert_alerts_of_job(gauges: &[(&str, &str)], firing: &[(&str, &[&str])]) {
     assert_alerts(&series.chain([FRESH]).collect::<Vec<_>>(), firing);
 }
 
-#[test]
-fn the_alerts_fire_for_what_is_wrong_and_for_nothing_else() {
-    let (server, dir) = (fleet(), JobDir::new());
-    let metrics = export(&dir, &server.url()).replace("{lock", r#"{instance="a",lock"#);
+/// Like [`assert_alerts`], for a file of metrics that stays the same.
+#[track_caller]
+fn assert_alerts_of_file(metrics: &str, firing: &[(&str, &[&str])]) {
+    let metrics = metrics.replace("{lock", r#"{instance="a",lock"#);
     let samples =
         metrics.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
     let samples: Vec<_> = samples.map(|(name, value)| (name, format!("{value}+0x800"))).collect();
     let series: Vec<_> =
         samples.iter().map(|(name, values)| (*name, values.as_str())).chain([FRESH]).collect();
+    assert_alerts(&series, firing);
+}
+
+#[test]
+fn the_alerts_fire_for_what_is_wrong_and_for_nothing_else() {
+    let (server, dir) = (fleet(), JobDir::new());
     // As after a loss of data: the frequent job `report` is back, and `nightly` is not.
     let at_once = ["JobFailed bad", "JobOverdue late", "JobUnknown nightly"];
     let later = [&at_once[..], &["JobPausedForLong resting", "JobKeepsFailing bad"]].concat();
-    assert_alerts(&series, &[("30m", &at_once), ("13h", &later)]);
+    assert_alerts_of_file(&export(&dir, &server.url()), &[("30m", &at_once), ("13h", &later)]);
 }
 
 #[test]
@@ -117,8 +124,51 @@ fn a_pause_does_not_hide_a_failure() {
 
 #[test]
 fn a_daemon_pages_in_a_crash_loop_but_not_for_one_crash() {
-    let gauges = [("failed", "0x4 1 1 0x12 1x30"), ("held", "1x60"), ("standby", "1x60")];
-    assert_alerts_of_job(&gauges, &[("6m", &[]), ("7m", &[]), ("30m", &["JobFailed job"])]);
+    // The first crash comes soon after a start, so it is reported for ten minutes after the takeover.
+    let gauges = [("failed", "0x4 1x11 0x5 1x40"), ("held", "1x60"), ("standby", "1x60")];
+    assert_alerts_of_job(&gauges, &[("8m", &[]), ("16m", &[]), ("45m", &["DaemonKeepsCrashing job"])]);
+}
+
+#[test]
+fn a_daemon_pages_when_it_has_lost_its_last_standby() {
+    let gauges =
+        [("waiting", "1x4 0x3 1x5 0x60"), ("held", "1x70"), ("standby", "1x70"), ("paused", "0x50 1x20")];
+    assert_alerts_of_job(&gauges, &[("8m", &[]), ("40m", &["DaemonWithoutStandby job"]), ("1h", &[])]);
+}
+
+#[test]
+fn an_empty_redis_pages() {
+    let server = Server::start();
+    let metrics = export(&JobDir::new(), &server.url());
+    assert_alerts_of_file(&metrics, &[("10m", &["NoJobKnown", "JobUnknown nightly", "JobUnknown report"])]);
+}
+
+#[test]
+fn an_open_hash_slot_pages_and_hides_no_other_lock() {
+    let cluster = Cluster::start(0);
+    for (key, command) in [("nightly", "true"), ("report", "false"), ("moving", "true")] {
+        let _ = Run::without_url(["-u", &cluster.url(0), "--key", key, command]).finish();
+    }
+    cluster.open_slot("moving", &cluster.servers[(cluster.initial_master_of("moving") + 1) % 3]);
+    let metrics = export(&JobDir::new(), &cluster.url(0));
+    let both = ["JobFailed report", "JobUnreadable moving"];
+    assert_alerts_of_file(&metrics, &[("5m", &both[..1]), ("15m", &both)]);
+}
+
+#[test]
+fn each_alert_is_in_the_manual_and_fires_in_a_test() {
+    let rules = fs::read_to_string(example("prometheus/alerts.yml")).expect("the example");
+    let mut alerts: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    let (_, table) =
+        include_str!("../../docs/monitoring.md").split_once("| example alert |").expect("the table");
+    let rows = table.lines().take_while(|line| !line.is_empty());
+    let mut described: Vec<_> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+    alerts.sort_unstable();
+    described.sort_unstable();
+    assert_eq!(alerts, described);
+    for alert in alerts {
+        assert!(include_str!("prometheus.rs").contains(&format!("\"{alert}")), "{alert}");
+    }
 }
 
 #[test]
@@ -142,5 +192,5 @@ fn the_stale_file_of_a_second_exporter_is_reported_and_keeps_no_alert_firing() {
 
 #[test]
 fn missing_metrics_page() {
-    assert_alerts(&[], &[("10m", &["JobMetricsStale", "NoJobKnown"])]);
+    assert_alerts(&[], &[("10m", &["JobMetricsStale"])]);
 }
