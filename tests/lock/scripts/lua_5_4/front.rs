@@ -104,7 +104,7 @@ fn read_value(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
             stream.read_exact(&mut bytes[line.len()..])?;
         }
         ("*", Ok(count)) => {
-            (0..count).try_for_each(|_| read_value(stream).map(|member| bytes.extend(member)))?
+            (0..count).try_for_each(|_| read_value(stream).map(|member| bytes.extend(member)))?;
         }
         _ => {}
     }
