@@ -4,6 +4,8 @@
 mod cases;
 /// Examples that are copied into a setup with a flaw.
 mod copied;
+/// A pool of devices.
+mod devices;
 /// The smaller examples.
 mod examples;
 /// Servers and hosts for which a test lets time pass.
