@@ -15,7 +15,7 @@
 //! |---|---|
 //! | `contention` | writers and readers of one lock |
 //! | `queue` | the same, but all wait, more are killed or stopped, and the servers only lose their wait queues |
-//! | `fleet` | writers, readers, slots, nested runs, ticks, `acquire`, `pause` and `stop`, on several locks |
+//! | `fleet` | writers, readers, slots, nested runs, ticks, `acquire`, CI jobs with `--keep-alive` and `--token`, `pause` and `stop`, on several locks |
 //! | `calm-fleet` | the same without faults, and with leases so long that no expiry ends a deadlock |
 //!
 //! The jobs log heartbeats. After each round, these rules are checked (`verdict/`):
@@ -23,6 +23,7 @@
 //! - No two jobs overlap in one slot of a lock, unless both are readers or one is nested in the other. A job's slot is at
 //!   most its `--slots`, so at most N jobs run in N slots. A nested run joins the slot of its outer run.
 //! - A later writer has a greater fencing token, and a counter that is guarded by these tokens loses no update.
+//! - A run with `--token` does not start after the release of its token. Without faults, it is not refused before that.
 //! - No job runs during a pause, and no new job starts while a pause waits.
 //! - When `stop` reports that no job is left, the job has ended. No job is cut short without a cause.
 //! - No tick runs again after it was completed or stopped, and no host skips a tick that nobody has completed.

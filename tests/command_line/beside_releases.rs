@@ -7,10 +7,11 @@ use nix::sys::signal::Signal::SIGTERM;
 use serde_json::Value;
 
 use super::compatibility::{Release, releases};
+use super::keep_alive::KeptAlive;
 use crate::support::jobs::{Gate, KEY, SLEEPS, holding, zone_at_three};
 use crate::support::past::pass;
 use crate::support::run::PROGRAM;
-use crate::support::wait::SOON;
+use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Server, wait_until};
 
 #[test]
@@ -174,5 +175,38 @@ fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has
         assert!(server.redis.get("child").is_some_and(|value| value.contains('>')));
         run(&["resume", "child"]).stderr_contains("resumed").expect_status(0);
         assert!(!server.redis.exists("child"));
+    }
+}
+
+#[test]
+fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive() {
+    let releases =
+        releases("status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive");
+    // 1.1.0 is the release that has added `--standby`.
+    let is_recent =
+        |old: &&Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains("--standby");
+    assert!(releases.is_empty() || releases.iter().any(|old| is_recent(&old)));
+    for old in releases.iter().filter(is_recent) {
+        let server = Server::start();
+        let run = |args: &[&str]| {
+            Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).env("REDLOCK_RUN_TTL", "3s")
+        };
+        let acquire =
+            Run::on(&server, ["acquire", "--keep-alive", "--ttl", "1h", "--note", "pipeline 7", KEY]);
+        let lock = KeptAlive::by(acquire.env("REDLOCK_RUN_TTL", "3s"), &server, KEY);
+        let step = |script| run(&["-n", "-k", KEY, "-c", script]).env("REDLOCK_RUN_HELD", &lock.token);
+        run(&["status", KEY]).finish().stdout_contains("redlock-run acquire), pipeline 7").expect_status(0);
+        run(&["-n", "-k", KEY, "true"]).finish().stderr_contains("held by").expect_status(75);
+
+        let mut stopped = step(SLEEPS).spawn();
+        stopped.job();
+        run(&["stop", KEY]).finish().any_output().expect_status(0);
+        stopped.finish().any_output().expect_signal(SIGTERM);
+        stays("the lock is kept alive", Duration::from_secs(4), || server.redis.exists(KEY));
+        step("sleep 2; echo ran").finish().stdout("ran\n").expect_status(0);
+
+        run(&["release", "--token", &lock.token, KEY]).finish().expect_status(0);
+        wait_until("the background process has ended", SOON, || lock.process.is_dead());
+        assert!(!server.redis.exists(KEY));
     }
 }

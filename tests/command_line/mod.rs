@@ -36,6 +36,8 @@ mod help;
 mod host_names;
 /// What scripts rely on: options, subcommands, variables, statuses, JSON.
 mod interface;
+/// `acquire --keep-alive` and its background process.
+mod keep_alive;
 /// Running out of descriptors, memory or disk space.
 mod limits;
 /// The man page: every option has a text, and the layout can be read.
@@ -58,6 +60,8 @@ mod status_terminal;
 mod status_waiters;
 /// A stderr that is closed or full.
 mod stderr_trouble;
+/// Runs under the token of `acquire`, and what a CI log says about them.
+mod steps;
 /// The forms and precedence of Redis addresses.
 mod url;
 /// Hints for common mistakes on the command line.

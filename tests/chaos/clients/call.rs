@@ -57,7 +57,7 @@ pub(crate) struct Call {
     pub(crate) keys: Vec<String>,
     /// The run or `acquire` that it is nested in.
     pub(crate) outer: Option<usize>,
-    /// Its `--ttl`, or the `--for` of a pause.
+    /// Its `--ttl`, the lease of `acquire --keep-alive`, or the `--for` of a pause.
     pub(crate) ttl: Duration,
     /// Its `--command-timeout`.
     pub(crate) timeout: Duration,
@@ -102,6 +102,20 @@ impl Call {
     /// Whether this is an `acquire --slots`.
     pub(crate) fn acquires_any_slot(&self) -> bool {
         self.kind == Kind::Acquire && self.keys == [POOL]
+    }
+
+    pub(crate) fn keeps_alive(&self) -> bool {
+        self.options.iter().any(|option| option == "--keep-alive")
+    }
+
+    /// Whether this is a run with `--token`.
+    pub(crate) fn is_step(&self) -> bool {
+        self.kind != Kind::Release && self.options.iter().any(|option| option.starts_with("--token="))
+    }
+
+    /// The name and value of a variable by which the background process of `--keep-alive` is found.
+    pub(super) fn mark(&self, dir: &Path) -> [String; 2] {
+        ["CHAOS_CALL".into(), format!("{}/{}", dir.display(), self.number)]
     }
 
     pub(crate) fn overlaps(&self, from: Moment, until: Moment) -> bool {
@@ -149,6 +163,10 @@ impl Call {
         command.env_clear().env("REDLOCK_RUN_CONFIG", "/dev/null").env("TZ", "UTC0");
         command.envs(context.addresses.variables(rng));
         command.envs(launch.held.iter().map(|token| ("REDLOCK_RUN_HELD", token)));
+        if self.keeps_alive() {
+            let [name, value] = self.mark(&context.dir);
+            command.env(name, value).env("REDLOCK_RUN_TTL", format!("{}ms", self.ttl.as_millis()));
+        }
         if self.kind == Kind::Acquire {
             command.stdout(Stdio::piped());
         } else if launch.orders.is_empty() {

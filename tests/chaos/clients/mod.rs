@@ -2,6 +2,7 @@
 
 mod call;
 mod operators;
+mod pipelines;
 mod runs;
 mod ticks;
 
@@ -85,6 +86,7 @@ impl Mix {
                 runs::write_late,
                 ticks::start_hosts,
                 operators::acquire,
+                pipelines::run_job,
                 operators::pause,
                 operators::pause,
                 operators::stop,

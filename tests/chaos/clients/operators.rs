@@ -10,7 +10,7 @@ use crate::servers::Addresses;
 use crate::support::rng::Rng;
 
 /// The client stops relying on the locks of `acquire` this long before they expire, as a run would.
-const EXPIRY_MARGIN: Duration = millis(100);
+pub(super) const EXPIRY_MARGIN: Duration = millis(100);
 
 /// The length of a pause on servers with replicas. The verdict counts it from before the wait, which a failover prolongs.
 const PAUSE_OVER_FAILOVER: Duration = millis(9000);
@@ -60,7 +60,7 @@ pub(super) fn acquire(context: &Context, rng: &mut Rng) {
 }
 
 /// The token of `acquire` ends with the time at which its locks expire.
-fn expiry(token: &str) -> Moment {
+pub(super) fn expiry(token: &str) -> Moment {
     let digits = token.rsplit('-').next().unwrap_or_default();
     WallClock::read().moment(i64::from_str_radix(digits, 16).expect("the token of acquire"))
 }
@@ -101,7 +101,13 @@ pub(super) fn pause(context: &Context, rng: &mut Rng) {
 }
 
 /// Calls `release` or `resume` until Redis was available. `acquired` has the number and the token of the `acquire`.
-fn undo(context: &Context, kind: Kind, keys: &[&str], acquired: Option<(usize, &str)>, rng: &mut Rng) {
+pub(super) fn undo(
+    context: &Context,
+    kind: Kind,
+    keys: &[&str],
+    acquired: Option<(usize, &str)>,
+    rng: &mut Rng,
+) {
     for _ in (0..TRIES).take_while(|_| !context.is_given_up()) {
         let mut call =
             context.plan(kind, Some(if kind == Kind::Release { "release" } else { "resume" }), keys, rng);

@@ -8,7 +8,7 @@ use crate::round::Round;
 type IsSuccess = fn(&Round, &Call) -> bool;
 
 /// The kinds of clients that must all take part in a run.
-pub(crate) const CLIENTS: [(&str, IsSuccess); 16] = [
+pub(crate) const CLIENTS: [(&str, IsSuccess); 18] = [
     ("jobs of writers", |round, call| ran(round, call) && call.kind == Kind::Writer),
     ("jobs of readers", |round, call| ran(round, call) && call.kind == Kind::Reader),
     ("jobs with --slots", |round, call| ran(round, call) && matches!(call.kind, Kind::Slots(_))),
@@ -27,6 +27,8 @@ pub(crate) const CLIENTS: [(&str, IsSuccess); 16] = [
     ("hosts that skipped a completed tick", |round, call| !ran(round, call) && succeeded(call, Kind::Tick)),
     ("acquire of several locks", |_, call| succeeded(call, Kind::Acquire) && call.keys.len() > 1),
     ("acquire of any free slot", |_, call| call.has_succeeded() && call.acquires_any_slot()),
+    ("acquire --keep-alive", |_, call| call.has_succeeded() && call.keeps_alive()),
+    ("jobs with --token", |round, call| ran(round, call) && call.is_step()),
     ("release", |_, call| succeeded(call, Kind::Release)),
     ("pause", |_, call| succeeded(call, Kind::Pause)),
     ("resume", |_, call| succeeded(call, Kind::Resume)),

@@ -37,8 +37,9 @@ pub(super) fn of(round: &Round) -> Vec<Hold<'_>> {
         let slot = if call.acquires_any_slot() {
             let nested =
                 round.jobs.iter().find(|(number, _)| round.calls[**number].outer == Some(call.number));
-            // A job that began after the expiry has taken a slot of its own.
-            let Some((_, job)) = nested.filter(|(_, job)| job.first < last) else { continue };
+            // Without `--token`, a job that began after the expiry has taken a slot of its own.
+            let has_joined = nested.filter(|(_, job)| call.keeps_alive() || job.first < last);
+            let Some((_, job)) = has_joined else { continue };
             job.slot
         } else {
             1

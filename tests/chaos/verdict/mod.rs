@@ -7,6 +7,7 @@ mod holds;
 pub(crate) mod idle;
 mod leftovers;
 mod pauses;
+mod steps;
 mod ticks;
 
 use std::time::Duration;
@@ -68,6 +69,7 @@ impl Verdict {
         census::take(&mut verdict, round);
         exclusion::judge(&mut verdict, round, &holds);
         pauses::judge(&mut verdict, round, &holds);
+        steps::judge(&mut verdict, round);
         ticks::judge(&mut verdict, round);
         endings::judge(&mut verdict, round, &holds);
         idle::judge(&mut verdict, round);
