@@ -114,3 +114,23 @@ fn a_sorted_set_with_an_empty_member_at_the_key_is_kept() {
     sh(&server, &["-n"], "echo ran").finish().stderr_contains("redlock-run: ").expect_status(76);
     assert_eq!(server.redis.query::<Vec<String>>(&["ZRANGE", KEY, "0", "-1"]), [""]);
 }
+
+#[test]
+fn json_with_a_token_is_the_lock_of_another_tool() {
+    let server = Server::start();
+    for value in [
+        r#"{"token": "TOKEN"}"#,
+        r#"{"token":"TOKEN"}"#,
+        r#"{"token":"TOKEN","owner":"worker-1"}"#,
+        r#"{"token": "TOKEN", "holder": "worker-1", "pause": true}"#,
+        r#"{"owner":"worker-1","holder":"a@b","token":"TOKEN"}"#,
+    ] {
+        let value = value.replace("TOKEN", "11111111-1111-4111-8111-111111111111");
+        server.redis.send(&["SET", KEY, &value, "EX", "600"]);
+        let run = |line: &str| Run::on(&server, line.split(' ')).finish();
+        run("stop --wait 1s job").stderr_contains("held by another tool").expect_status(76);
+        run("-n -k job true").stderr_contains("held by another tool").expect_status(75);
+        run("status job").stdout_contains("held by another tool").expect_status(0);
+        assert_eq!(server.redis.get(KEY), Some(value));
+    }
+}
