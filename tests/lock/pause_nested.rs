@@ -289,3 +289,17 @@ fn a_waiting_pause_does_not_prolong_a_complete_one() {
         fleet.run("-n -k child true").finish().stderr_contains("is paused").expect_status(75);
     }
 }
+
+#[test]
+fn a_pause_inside_a_slot_says_whether_the_next_job_can_start_there() {
+    for (slot, said, next_job) in [
+        ("1", ["slot 1 of lock 'g' is not paused", "only the other slots are paused"], 0),
+        ("2", ["an outer run still holds slot 'g:slot:2'", "job 'g' is paused"], 75),
+    ] {
+        let server = Server::start();
+        let run = |line: &str| Run::on(&server, line.split(' ')).env("REDLOCK_RUN_SLOT", slot).finish();
+        let paused = run("-k g --slots 3 redlock-run pause g").stderr_contains("no other job runs");
+        paused.stderr_contains(said[0]).stderr_contains(said[1]).expect_status(0);
+        run("-k g --slots 3 -nq true").expect_status(next_job);
+    }
+}
