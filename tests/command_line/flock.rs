@@ -61,3 +61,22 @@ fn a_socket_behind_the_option_for_readers_is_taken_for_neither_a_lock_file_nor_a
         Run::on(&server, line).finish().stderr_contains("did you mean --url PATH?").expect_status(64);
     }
 }
+
+/// flock(1) gives the string of `-c` to `$SHELL`, which is often bash.
+#[test]
+fn a_redirection_that_dash_takes_for_a_background_job_gets_one_warning() {
+    let server = Server::start();
+    let is_dash = std::fs::canonicalize("/bin/sh").expect("a shell").ends_with("dash");
+    for (words, warns) in [
+        (&["-c", "true &>/dev/null"][..], is_dash),
+        (&["-q", "-c", "true &>>/dev/null"], is_dash),
+        (&["nice", "/bin/sh", "-e", "-c", "true &>/dev/null"], is_dash),
+        (&["-c", "true '&>' >/dev/null 2>&1"], false),
+        (&["bash", "-c", "true &>/dev/null"], false),
+    ] {
+        let outcome = Run::on(&server, [&["--key", KEY], words].concat()).finish();
+        let warnings = outcome.stderr_text().matches("in the background, without the lock").count();
+        assert_eq!(warnings, usize::from(warns), "{words:?}");
+        outcome.any_output().expect_status(0);
+    }
+}
