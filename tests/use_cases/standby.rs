@@ -204,3 +204,14 @@ fn a_standby_inside_a_run_of_the_same_key_is_refused() {
         Run::on(&fleet.nodes[0], ["-k", "other", "-c", "redlock-run -q --standby -k job -- echo ran"]);
     other.finish().stdout("ran\n").expect_status(0);
 }
+
+#[test]
+fn a_leader_without_the_option_hands_over_in_order_or_crashes() {
+    for (end, has_crashed) in [(terminate as fn(&Holding), false), (crash, true)] {
+        let fleet = Fleet::new(1);
+        let first = fleet.once_it_holds(fleet.job(&[], "./backup", SLEEPS).spawn());
+        let _second = hand_over(&fleet, first, end);
+        fleet.must_say(has_crashed, false, "the first leader had no --standby");
+        assert_eq!(fleet.status(&["--history", "--failed"]).0 == 0, has_crashed);
+    }
+}
