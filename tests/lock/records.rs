@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::SOON;
-use crate::support::{Server, wait_until};
+use crate::support::{Run, Server, wait_until};
 
 fn last_run(server: &Server) -> Value {
     serde_json::from_str(&server.redis.get("job:last").expect("a record")).expect("JSON")
@@ -125,4 +125,29 @@ fn without_access_to_the_history_key_the_other_records_are_written() {
     run.env("REDLOCK_RUN_PASSWORD", "S3cret").finish().expect_status(3);
     assert!(!server.redis.exists(KEY) && !server.redis.exists("job:runs"));
     assert!(server.redis.exists("job:tick") && last_run(&server)["status"] == 3);
+}
+
+/// Fencing tokens follow the clock of Redis once their counter has expired, and the time of an end is that of its host.
+#[test]
+fn a_run_under_clocks_that_were_a_year_ahead_hides_no_later_failure() {
+    const YEAR: u64 = 365 * 86_400_000;
+    for (server_ahead, host_ahead) in [(YEAR, YEAR), (YEAR, 0), (0, YEAR)] {
+        let server = Server::start();
+        let run = |line: &str| Run::on(&server, line.split(' ')).finish();
+        run("-k job true").expect_status(0);
+        let right = server.redis.get("job:last").expect("a record");
+        let record: serde_json::Value = right.parse().expect("JSON");
+        let shift = |text: String, (member, by): (&str, u64)| {
+            let number = record[member].as_u64().expect("a number");
+            text.replace(&format!("\"{member}\":{number}"), &format!("\"{member}\":{}", number + by))
+        };
+        let ahead = [("fencing", server_ahead * 1000), ("ended", host_ahead)].into_iter().fold(right, shift);
+        server.redis.send(&["MSET", "job:last", &ahead, "job:runs", &format!("{ahead}\n")]);
+        server.redis.send(&["DEL", "job:fence"]);
+        run("-k job false").expect_status(1);
+        run("status --failed").stdout_contains("job: last run exit 1").expect_status(1);
+        run("status --max-age 1d").stdout_contains("no success is known").expect_status(1);
+        run("-k job true").expect_status(0);
+        run("status --failed").expect_status(0);
+    }
 }
