@@ -1,5 +1,7 @@
 //! The ways in which people use the program.
 
+/// What the alert reads from Redis.
+mod alert_cost;
 /// CI jobs that are cancelled while they hold a lock over several steps, or wait for it.
 mod cancelled;
 /// Public bug reports against other lock tools.
