@@ -22,6 +22,8 @@ mod cron;
 mod default_address;
 /// The commands of the documentation.
 pub(crate) mod documentation;
+/// `--dry-run`, compared with the run that follows it.
+mod dry_run;
 /// Files without an end, and values of absurd size.
 mod endless_input;
 /// Lines that were written for flock(1).

@@ -74,6 +74,8 @@ fn ticks_records_and_subcommands_work() {
     let lines = [
         ("-k yearly --schedule @yearly false", 1),
         ("-k yearly --schedule @yearly false", 75),
+        ("-k yearly --schedule @yearly --dry-run false", 0),
+        ("-k free --dry-run false", 0),
         ("-k missing --schedule @yearly ./missing", 127),
         ("-k missing --schedule @yearly ./missing", 127),
         ("-k hourly --once-per 1h true", 0),
