@@ -9,6 +9,7 @@ mod manual;
 mod names;
 mod odd_names;
 mod pause;
+mod pause_advice;
 mod redis_access;
 mod release;
 mod resume;
@@ -24,14 +25,11 @@ use anyhow::Result;
 use std::io::IsTerminal;
 
 pub fn carry_out(subcommand: &Subcommand) -> Result<Ending> {
-    let names = odd_names::of(subcommand);
-    odd_names::refuse_long_patterns(names)?;
     let ending = dispatch(subcommand);
-    let has_warned = matches!(subcommand, Subcommand::Status(_) | Subcommand::Check(_));
     let has_succeeded = ending.as_ref().is_ok_and(|ending| *ending == ExitStatus::Success.into());
     // A script that works stays silent, because cron would mail the warning.
-    if !has_warned && (!has_succeeded || std::io::stderr().is_terminal()) {
-        odd_names::warn_of_url(names);
+    if !has_succeeded || std::io::stderr().is_terminal() {
+        odd_names::warn_of_url(odd_names::unchecked(subcommand));
     }
     ending
 }

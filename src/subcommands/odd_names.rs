@@ -1,44 +1,35 @@
-//! Arguments in the place of a lock's name that are probably none: a Redis URL without `--url`, or an endless pattern.
+//! A Redis URL in the place of a lock's name, because `--url` was forgotten.
 //!
 //! A URL is a valid name, so a subcommand must keep working for a lock that has such a name.
 
 use crate::cli::{Subcommand, URL_NEEDS_OPTION};
-use crate::client::{Never, Nodes};
+use crate::client::{Fault, Never, Nodes};
 use crate::clock::BootTime;
 use crate::escape::quote;
 use crate::exit_status::{UserError, usage};
-use crate::key::{Key, Pattern, SideKey};
+use crate::key::{Key, SideKey};
 use crate::lock::inspect;
 use crate::messages::hint;
 use crate::secrets::{is_redis_url, without_password};
 use crate::stderr::say;
 use crate::stored::Occupant;
 use std::ffi::OsString;
+use std::io::IsTerminal;
 use std::os::unix::ffi::OsStrExt;
 
-/// The names and patterns that a subcommand was given.
-pub(super) fn of(subcommand: &Subcommand) -> &[OsString] {
+/// The names that a subcommand was given, unless it looks for URLs among them itself.
+pub(super) fn unchecked(subcommand: &Subcommand) -> &[OsString] {
     match subcommand {
-        Subcommand::Status(args) => &args.keys,
-        Subcommand::Check(args) => args.key.as_slice(),
-        Subcommand::Acquire(args) => &args.keys,
         Subcommand::Release(args) => &args.keys,
         Subcommand::Stop(args) => std::slice::from_ref(&args.key),
-        Subcommand::Pause(args) => &args.keys,
         Subcommand::Resume(args) => &args.keys,
         Subcommand::Forget(args) => &args.keys,
-        Subcommand::Completions(_) | Subcommand::Man => &[],
-    }
-}
-
-pub(super) fn refuse_long_patterns(names: &[OsString]) -> Result<(), UserError> {
-    // Beside a pattern, `status` reads every name as a pattern.
-    let has_pattern = names.iter().flat_map(|name| name.as_bytes()).any(|byte| b"*?".contains(byte));
-    match names.iter().find(|name| has_pattern && name.len() > Pattern::LONGEST) {
-        Some(name) => {
-            Err(usage(format!("a pattern has {} bytes at most, not {}", Pattern::LONGEST, name.len())))
-        }
-        None => Ok(()),
+        Subcommand::Status(_)
+        | Subcommand::Check(_)
+        | Subcommand::Acquire(_)
+        | Subcommand::Pause(_)
+        | Subcommand::Completions(_)
+        | Subcommand::Man => &[],
     }
 }
 
@@ -60,25 +51,47 @@ pub(super) fn warn_of_url(names: &[OsString]) {
 /// | Redis does not tell | | a warning; the subcommand then meets the same fault |
 pub(super) fn refuse_unknown_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
     for url in urls(names) {
-        let side_keys = [SideKey::Fence, SideKey::Last, SideKey::Runs, SideKey::Tick];
-        let found = inspect(nodes, &Key::scratch(url.to_vec()), &side_keys, BootTime::NEVER, &mut Never);
-        let exists = found.ok().map(|found| {
-            found.busy.occupant != Occupant::Nobody
-                || found.was_taken
-                || found.last.is_some()
-                || found.tick.is_some()
-        });
-        match exists {
-            Some(true) => {}
-            Some(false) if has_password(url) => {
-                return Err(
-                    usage(format!("{}, and there is no such lock", misread(url))).hint(URL_NEEDS_OPTION)
-                );
-            }
-            Some(false) | None => warn(url),
+        match is_a_lock(url, nodes) {
+            Ok(true) => {}
+            Ok(false) if has_password(url) => return Err(refusal(url, "there is no such lock")),
+            Ok(false) | Err(_) => warn(url),
         }
     }
     Ok(())
+}
+
+/// For the subcommands that take locks. They would report success on the wrong Redis, and store the password there.
+///
+/// | the URL has a password | a lock with that name | result |
+/// |---|---|---|
+/// | yes | exists | nothing |
+/// | yes | does not exist, or Redis does not tell | an error |
+/// | no | | a warning on a terminal. A script that works stays silent, because cron would mail the warning |
+pub(super) fn refuse_to_take_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
+    for url in urls(names).filter(|url| has_password(url)) {
+        match is_a_lock(url, nodes) {
+            Ok(true) => {}
+            Ok(false) => return Err(refusal(url, "there is no such lock")),
+            Err(fault) => return Err(refusal(url, &format!("no such lock could be found ({fault})"))),
+        }
+    }
+    if let Some(url) = urls(names).find(|url| !has_password(url) && std::io::stderr().is_terminal()) {
+        warn(url);
+    }
+    Ok(())
+}
+
+fn is_a_lock(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
+    let side_keys = [SideKey::Fence, SideKey::Last, SideKey::Runs, SideKey::Tick];
+    let found = inspect(nodes, &Key::scratch(name.to_vec()), &side_keys, BootTime::NEVER, &mut Never)?;
+    Ok(found.busy.occupant != Occupant::Nobody
+        || found.was_taken
+        || found.last.is_some()
+        || found.tick.is_some())
+}
+
+fn refusal(url: &[u8], why: &str) -> UserError {
+    usage(format!("{}, and {why}", misread(url))).hint(URL_NEEDS_OPTION)
 }
 
 /// `redis://*` is a pattern for locks that are named after servers, but a password may contain a `*` too.

@@ -129,3 +129,13 @@ fn check_names_a_variable_that_is_ignored_in_the_environment() {
         outcome.stdout_contains(&format!("{name} is set, but it is ignored")).expect_status(1);
     }
 }
+
+#[test]
+fn colour_codes_from_a_terminal_are_named() {
+    let server = Server::start();
+    let text = format!("\x1b[32mREDLOCK_RUN_URL={}\x1b[0m\n", server.url());
+    with_settings(&server, &text)
+        .finish()
+        .stderr_contains("line 1: contains the colour codes")
+        .expect_status(78);
+}

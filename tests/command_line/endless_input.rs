@@ -1,4 +1,4 @@
-//! Input without an end, or of absurd size, is refused before it costs much time or memory.
+//! Input without an end, or of absurd size, never costs much time or memory.
 
 use crate::support::jobs::write_executable;
 use crate::support::{Outcome, Run, Server};
@@ -28,13 +28,21 @@ fn a_time_zone_that_is_a_device_a_pipe_or_a_huge_file_is_not_read() {
     }
 }
 
+/// Quadratic time would be five billion steps here.
 #[test]
-fn a_pattern_that_is_far_longer_than_any_name_is_refused() {
+fn a_long_pattern_takes_linear_time() {
     let server = Server::start();
-    let pattern = "[".repeat(2000) + "*";
-    for subcommand in ["status", "pause", "resume", "forget", "acquire -n --ttl 1m"] {
-        let outcome = limited(&server, &format!("redlock-run {subcommand} '{pattern}'"));
-        outcome.stderr_contains("a pattern has 1500 bytes at most").expect_status(64);
+    limited(&server, "redlock-run -k job true").expect_status(0);
+    let run = |subcommand: &str, pattern: String| {
+        std::fs::write(server.dir().join("pattern"), pattern).expect("a file");
+        limited(&server, &format!("redlock-run {subcommand} \"$(cat pattern)\""))
+    };
+    for unclosed in ["[", "[[:", "[\\]", "[a-"] {
+        let pattern = unclosed.repeat(100_000 / unclosed.len()) + "*";
+        run("pause", pattern).stderr_contains("no lock matches").expect_status(64);
+    }
+    for pattern in ["*".repeat(100_000) + "b", format!("j[{}o]*", "x".repeat(100_000))] {
+        run("status", pattern).stdout_contains("job\tfree\tok").expect_status(0);
     }
     let longest = "k".repeat(1024);
     let line = format!("redlock-run -k {longest} true && redlock-run status '{longest}*'");

@@ -146,3 +146,17 @@ fn a_sentinel_in_the_place_of_a_master_is_named_and_so_is_the_reverse() {
     let corrected = ["--url", sentinel, "--sentinel", &format!("redis://{MASTER}/3"), "--key", "job", "true"];
     Run::without_url(corrected).finish().expect_status(0);
 }
+
+#[test]
+fn the_scheme_of_a_url_ignores_case() {
+    let servers = [(); 2].map(|()| Server::start_on_port(&[]));
+    let run = |urls: &str| Run::without_url(["-n", "-u", urls, "-k", "job", "echo", "ran"]).finish();
+    let (tcp, unix) =
+        (servers[0].tcp_url().replace("redis:", "REDIS:"), servers[1].url().replace("unix:", "Unix:"));
+    for urls in [&tcp, &unix, &format!("{tcp},{unix}")] {
+        run(urls).stdout("ran\n").expect_status(0);
+    }
+    run("REDISS+SENTINEL://127.0.0.1:1/main")
+        .stderr_contains("--url rediss://127.0.0.1:1 --sentinel main")
+        .expect_status(64);
+}

@@ -112,3 +112,63 @@ fn a_run_that_waits_inside_a_lock_says_so() {
         run.wait_for_stderr("inside another lock");
     }
 }
+
+/// The rest of the hint's line, from the last `start` on.
+fn hinted(outcome: &Outcome, start: &str) -> String {
+    let text = outcome.stderr_text();
+    let at = text.rfind(start).filter(|at| text[..*at].contains("hint: "));
+    outcome.check(at.is_some(), &format!("a hint with {start:?}"));
+    text[at.unwrap_or_default()..].lines().next().unwrap_or_default().to_owned()
+}
+
+#[track_caller]
+fn assert_works(server: &Server, line: &str) {
+    Run::of("bash", ["-c", line]).env("REDLOCK_RUN_URL", server.url()).finish().any_output().expect_status(0);
+}
+
+#[test]
+fn a_hint_that_repeats_a_duration_works() {
+    let server = Server::start();
+    let beyond_a_pause = run(&server, &["acquire", "--ttl", "90d", "k"]);
+    beyond_a_pause.check(!beyond_a_pause.stderr_text().contains("--for 90d"), "no pause that is too long");
+    for ttl in ["30d", "200h"] {
+        assert_works(&server, &hinted(&run(&server, &["acquire", "--ttl", ttl, "k"]), "redlock-run pause"));
+        let option = hinted(&run(&server, &["--ttl", ttl, "-k", "k", "true"]), "--time-limit");
+        assert_works(&server, &format!("redlock-run {option} -k k true"));
+    }
+    for interval in ["@every 90m", "@every 500ms"] {
+        let hint = hinted(&run(&server, &["--schedule", interval, "-k", "k", "true"]), "--once-per");
+        let option = hint.replace("TIME", "1s").replace(" instead of --schedule", "");
+        assert_works(&server, &format!("redlock-run {option} -k k true"));
+    }
+}
+
+#[test]
+fn a_hint_that_repeats_a_name_works() {
+    for name in ["-gpu", "gpu[1]", &"g".repeat(300)] {
+        let (server, slot) = (Server::start(), format!("{name}:slot:2"));
+        let (pause, resume) =
+            (|| run(&server, &["pause", "--", &slot]), || run(&server, &["resume", "--", &slot]));
+        let whole_job = |hint: String| hint.split(';').next().unwrap_or_default().to_owned();
+        assert_works(&server, &whole_job(hinted(&pause(), "redlock-run pause")));
+        assert!(server.redis.exists(name));
+        assert_works(&server, &whole_job(hinted(&resume(), "redlock-run resume")));
+        assert_works(&server, &hinted(&pause(), "redlock-run acquire"));
+        assert!(server.redis.exists(&slot));
+        assert_works(&server, &hinted(&resume(), "redlock-run release"));
+
+        let key = format!("--key={name}");
+        run(&server, &[&key, "--slots", "2", "true"]).expect_status(0);
+        let all_slots = hinted(&run(&server, &["acquire", "--ttl", "1m", "--", name]), "redlock-run acquire");
+        server.redis.send(&["DEL", name]);
+        assert_works(&server, &all_slots.replace("TIME", "1m"));
+        assert!(server.redis.exists(name) && server.redis.exists(&slot));
+
+        server.redis.send(&["FLUSHALL"]);
+        run(&server, &[&key, "--once-per", "1d", "echo"]).any_output().expect_status(0);
+        assert_works(&server, &hinted(&run(&server, &[&key, "--once-per", "1d", "true"]), "redlock-run -k"));
+        assert_works(&server, &hinted(&run(&server, &["--", name, "--", "true"]), "redlock-run --key"));
+    }
+    let no_such_slot = run(&Server::start(), &["pause", "gpu:slot:5000"]);
+    no_such_slot.stderr_contains("redlock-run pause gpu\n").expect_status(78);
+}

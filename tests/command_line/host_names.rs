@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use crate::support::jobs::{KEY, write_executable};
+use crate::support::jobs::{KEY, SLEEPS, sh, write_executable};
+use crate::support::lease::assert_renews_on_a_new_connection;
 use crate::support::run::path_with_the_program;
 use crate::support::{JobDir, Outcome, Run, Server};
 
@@ -38,4 +39,21 @@ fn the_run_exits_69_if_getent_finds_nothing_or_misbehaves() {
         let outcome = run(&server, getent).within(Duration::from_secs(8));
         outcome.stderr_contains(NAME).expect_status(69);
     }
+}
+
+#[test]
+fn a_renewal_tries_the_last_known_address_while_the_name_cannot_be_resolved() {
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    write_executable(
+        &dir.path().join("getent"),
+        "#!/bin/sh\nmkdir asked && echo '127.0.0.1 STREAM'\n",
+        0o755,
+    );
+    // The label is too long for DNS, so no name server delays the answer.
+    let url = format!("redis://{}.invalid:{}", "r".repeat(64), server.port());
+    let path = format!("{}:{}", dir.path().display(), path_with_the_program());
+    let mut run =
+        sh(&server, &["--url", &url, "--ttl", "4s"], SLEEPS).env("PATH", path).in_dir(dir.path()).spawn();
+    run.job();
+    assert_renews_on_a_new_connection(&server);
 }

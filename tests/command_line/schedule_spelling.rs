@@ -50,6 +50,20 @@ fn the_spellings_of_other_crons_have_the_ticks_of_the_usual_spelling() {
 }
 
 #[test]
+fn quotes_around_the_time_zone_make_no_difference() {
+    let server = Server::start();
+    let stored = |zone: &str| {
+        let ticks = stored_ticks(&server, &format!("{zone} 0 3 1 1 *"));
+        let record: Value =
+            serde_json::from_str(&server.redis.get("job:tick").expect("a record")).expect("JSON");
+        (ticks, record["schedule"].clone())
+    };
+    for quoted in [r#"CRON_TZ="Europe/Berlin""#, "CRON_TZ='Europe/Berlin'", r#"TZ="Europe/Berlin""#] {
+        assert_eq!(stored(quoted), stored("CRON_TZ=Europe/Berlin"));
+    }
+}
+
+#[test]
 fn a_refused_expression_names_its_own_cure() {
     let server = Server::start();
     for (expression, cure) in [
@@ -63,6 +77,13 @@ fn a_refused_expression_names_its_own_cure() {
         ("0~30 3 * * *", "--splay"),
         ("0 0 3 * * *", "without seconds"),
         ("0 3 * * mondays", "the day of the week cannot be read"),
+        ("0 3 * * 1, 3", "must not contain one\nredlock-run:   hint: write '0 3 * * 1,3',"),
+        ("*/ 5 9 - 17 * * *", "write '*/5 9-17 * * *',"),
+        ("“0 3 * * *”", "'“' (U+201C)"),
+        ("‘@daily’", "'‘' (U+2018)"),
+        ("0 3 * * 1–5", "'–' (U+2013)"),
+        ("CRON_TZ = UTC 0 3 * * *", "without spaces"),
+        ("cron_tz=UTC 0 3 * * *", "in capitals"),
         ("5 25-5 * * *", "the hour cannot be read"),
     ] {
         sh(&server, &["--schedule", expression], "echo ran").finish().stderr_contains(cure).expect_status(64);

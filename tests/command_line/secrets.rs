@@ -1,5 +1,6 @@
 //! No message repeats an argument of the user's command, the password of a URL, or a private key.
 
+use crate::support::pty::Pty;
 use crate::support::{JobDir, Outcome, Run, Server};
 
 const SECRET: &str = "S3cret";
@@ -69,6 +70,7 @@ fn a_lock_that_is_named_like_a_url_works_and_messages_hide_its_password() {
     let server = Server::start();
     let name = "redis://u:S3cret@127.0.0.1:1";
     run(&server, &format!("check {name}")).stderr_contains("put --url before").expect_status(64);
+    run(&server, &format!("-k {name} true")).stderr("").expect_status(0);
     run(&server, &format!("acquire --ttl 1m {name}")).stderr("").expect_status(0);
     run(&server, &format!("-k {name} -w 10ms true"))
         .stderr_contains("'redis://u:…@127.0.0.1:1'")
@@ -119,4 +121,63 @@ fn a_space_in_the_name_of_a_folder_is_not_taken_for_an_argument() {
         .stderr_contains("my app/dump …': command not found")
         .expect_status(127);
     run(&server, "status --json job").stdout_contains(r#""dump""#).expect_status(1);
+}
+
+#[test]
+fn pause_and_acquire_refuse_a_url_with_a_password_as_a_new_name() {
+    let server = Server::start();
+    for subcommand in ["pause", "acquire -n --ttl 1m", "pause --url /no/such/socket --wait 1s"] {
+        let outcome = run(&server, &format!("{subcommand} redis://u:S3cret@127.0.0.1:1 job"));
+        outcome.stderr_contains("put --url before").expect_status(64);
+        assert_eq!(server.redis.query::<u64>(&["DBSIZE"]), 0);
+    }
+}
+
+#[test]
+fn pause_warns_of_a_url_without_a_password_only_on_a_terminal_and_before_it_waits() {
+    let server = Server::start();
+    let name = "redis://127.0.0.1:1";
+    run(&server, &format!("acquire --ttl 1m {name}")).stderr("").expect_status(0);
+    let in_a_script = run(&server, &format!("pause --wait 0 {name}"));
+    in_a_script.check(!in_a_script.stderr_text().contains("--url"), "no warning");
+    in_a_script.expect_status(75);
+    Pty::spawn(Run::on(&server, ["pause", name]).into_command()).read_until("put --url before");
+}
+
+#[test]
+fn a_password_in_the_place_of_a_user_or_a_file_is_not_shown() {
+    let server = Server::start_with_password("right");
+    let file = server.dir().join("password");
+    std::fs::write(&file, "right").expect("a file");
+    for user in ["jobs:S3cret", "'jobs S3cret'"] {
+        for action in ["-n -k a true", "status", "check"] {
+            run(&server, &format!("--user {user} --password-file {} {action}", file.display()))
+                .expect_status(77);
+        }
+    }
+    run(&server, "--password-file S3cret -k a true").stderr_contains("no such file").expect_status(78);
+    server.redis.send(&["ACL", "SETUSER", "team:jobs", "on", ">right", "~*", "+@all"]);
+    run(&server, &format!("--user team:jobs --password-file {} -k a true", file.display())).expect_status(0);
+}
+
+#[test]
+fn a_password_on_the_line_of_another_setting_is_not_shown() {
+    let server = Server::start_with_password("right");
+    let file = server.dir().join("config");
+    let line = ["-n", "-k", "a", "true"];
+    for name in ["URL", "USER", "CACERT", "SNI", "SENTINEL"] {
+        for between in [" ", "; export ", ""] {
+            let second = format!("/x{between}REDLOCK_RUN_PASSWORD={SECRET}");
+            let text = format!("REDLOCK_RUN_URL={}\nREDLOCK_RUN_{name}={second}\n", server.url());
+            std::fs::write(&file, text).expect("a file");
+            let outcome = Run::without_url(line).env("REDLOCK_RUN_CONFIG", &file).finish();
+            outcome.check(!outcome.stderr_text().contains(SECRET), "no secret");
+            let cause = format!("line 2: REDLOCK_RUN_{name} and REDLOCK_RUN_PASSWORD are on one line");
+            outcome.stderr_contains(&cause).expect_status(78);
+        }
+    }
+    // A crontab and `docker run --env-file` read such a line as one variable.
+    let url = format!("{} REDLOCK_RUN_PASSWORD={SECRET}", server.socket().display());
+    let outcome = Run::without_url(line).env("REDLOCK_RUN_URL", url).finish();
+    outcome.stderr_contains(" REDLOCK_RUN_PASSWORD=…: no such socket;").expect_status(69);
 }

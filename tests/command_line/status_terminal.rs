@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::bash::Bash;
 use crate::support::jobs::{KEY, holding, sh};
+use crate::support::pty::Pty;
 use crate::support::wait::SOON;
 use crate::support::{Run, Server, wait_until};
 
@@ -262,4 +263,32 @@ fn watch_fits_the_height_of_the_window_and_leaves_the_terminal_as_it_was() {
         bash.pty.read_until("over");
         assert!(echoes(&bash));
     }
+}
+
+#[test]
+fn an_overdue_job_that_no_host_has_started_points_to_cron() {
+    let server = Server::start();
+    let run = |args: &[&str]| Run::on(&server, args).finish().any_output().expect_status(0);
+    let shown = || Pty::spawn(Run::on(&server, ["status", "nightly"]).into_command()).read_until("Last ok");
+    run(&["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "true"]);
+    assert!(!shown().contains("no host"), "{}", shown());
+    crate::support::past::pass(&server, "nightly", 3 * 24 * 60);
+    let hint = "no host has asked Redis for this tick; look at cron's mail or the journal";
+    assert!(shown().contains(hint), "{}", shown());
+    // A paused job is overdue for another reason, and so is one that a host has tried to start.
+    run(&["pause", "nightly"]);
+    assert!(shown().contains("was due") && !shown().contains("no host"), "{}", shown());
+    run(&["resume", "nightly"]);
+    let missing =
+        Run::on(&server, ["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "./missing"]).finish();
+    missing.any_output().expect_status(127);
+    assert!(shown().contains("was due") && !shown().contains("no host"), "{}", shown());
+}
+
+#[test]
+fn a_daemon_that_is_down_points_to_the_journal() {
+    let server = Server::start();
+    Run::on(&server, ["--standby", "-k", "beat", "true"]).finish().any_output().expect_status(0);
+    crate::support::past::pass(&server, "beat", 5);
+    Pty::spawn(Run::on(&server, ["status", "beat"]).into_command()).read_until("no host runs the daemon");
 }

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::job_dir::chmod;
 use crate::support::jobs::{KEY, SLEEPS, sh};
-use crate::support::lease::assert_held_until_dead;
+use crate::support::lease::{assert_held_until_dead, assert_renews_on_a_new_connection, await_renewal};
 use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Process, Proxy, Run, Running, Server, container, tools, trials, wait_until};
 
@@ -157,6 +157,26 @@ fn a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease() {
     let args = [reuid.as_str(), "--clear-groups", "bash", "-c", &line];
     let run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     run.finish().any_output().expect_status(5);
+}
+
+/// Looking up a host name needs a thread, which counts as a process.
+#[test]
+fn at_the_process_limit_a_renewal_tries_the_last_known_address() {
+    if !tools::root("at_the_process_limit_a_renewal_tries_the_last_known_address") {
+        return;
+    }
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    chmod(dir.path(), 0o755);
+    let reuid = format!("--reuid={}", 62_000 + std::process::id() % 1000);
+    let as_user = |args: &[&str]| {
+        Run::of("setpriv", [&[&*reuid, "--regid=65534", "--clear-groups"], args].concat()).in_dir(dir.path())
+    };
+    let (program, url) = (dir.world_executable_copy(), format!("localhost:{}", server.port()));
+    let mut run = as_user(&[&program, "--url", &url, "--ttl", "4s", "--key", KEY, "-c", SLEEPS]).spawn();
+    run.job();
+    await_renewal(&server);
+    as_user(&["prlimit", "--nproc=1", "--pid", &run.pid().to_string()]).finish().expect_status(0);
+    assert_renews_on_a_new_connection(&server);
 }
 
 /// A seccomp filter can forbid it. Without a subreaper, a process in its own session would outlive a lost lock.

@@ -330,6 +330,24 @@ fn with_on_lost_warn_renewals_continue_after_term_would_be_due() {
     outcome.any_output().expect_status(0);
 }
 
+#[test]
+fn after_a_warning_of_failed_renewals_one_line_says_that_the_lock_is_renewed_again() {
+    let server = Server::start();
+    let (gate, proxy) = (Gate::new(&server), Proxy::on_socket(&server));
+    let script = format!("echo $$; {}", gate.wait());
+    let mut run = sh(&server, &["--url", proxy.url(), "--ttl", "6s"], &script).spawn();
+    run.job();
+    proxy.set(Mode::Reset);
+    run.wait_for_stderr("trying again\n");
+    proxy.set(Mode::Pass);
+    run.wait_for_stderr("renewed lock 'job' again\n");
+    crate::support::lease::await_renewal(&server);
+    gate.open();
+    let outcome = run.finish();
+    outcome.check(outcome.stderr_text().lines().count() == 2, "two lines");
+    outcome.any_output().expect_status(0);
+}
+
 /// hashicorp/consul#9788: a job keeps running for 90 s after another holder has acquired the lock.
 #[test]
 fn in_a_long_outage_the_job_gets_term_before_the_lock_expires() {

@@ -99,8 +99,12 @@ fn a_failed_search_for_slots_is_not_taken_for_no_slots() {
     holder.job();
     let proxy = Proxy::on_socket(&server);
     proxy.refuse("SCAN", "LOADING Redis is loading the dataset in memory");
-    let outcome = run(&server, &["acquire", "-n", "--url", proxy.url(), "--ttl", "1h", "import", "report"]);
-    outcome.check(matches!(outcome.code(), Some(69 | 75)), "no success while the job runs");
+    // The slots of up to 100 names are probed one by one, without a search.
+    let others: Vec<_> = (0..100).map(|number| format!("report{number}")).collect();
+    let line = ["acquire", "-n", "--url", proxy.url(), "--ttl", "1h", "import"];
+    let outcome = Run::on(&server, line.into_iter().chain(others.iter().map(String::as_str))).finish();
+    outcome.stderr_contains("loading").expect_status(69);
+    assert!(!server.redis.exists("import"));
 }
 
 #[test]

@@ -306,3 +306,49 @@ fn a_pause_says_that_it_waits_for_a_missing_server() {
     pause.signal(SIGTERM);
     pause.finish().stderr_contains("cannot reach Redis").expect_status(75);
 }
+
+/// Starts a pause of the job, waits for `cause`, and pastes the command of the hint that follows it.
+#[track_caller]
+fn assert_hint_lets_the_pause_finish(server: &Server, cause: &str) {
+    let mut pause = Run::on(server, ["pause", KEY]).spawn();
+    pause.wait_for_stderr(cause);
+    pause.wait_for_stderr("while this pause waits: ");
+    let told = pause.stderr_so_far();
+    let command = told.split_once("while this pause waits: ").expect("a hint").1;
+    Run::of("sh", ["-c", command])
+        .env("REDLOCK_RUN_URL", server.url())
+        .finish()
+        .any_output()
+        .expect_status(0);
+    let outcome = pause.finish();
+    outcome.check(outcome.stderr_text().matches(cause).count() == 1, "the cause once");
+    outcome.any_output().expect_status(0);
+}
+
+#[test]
+fn pause_says_at_once_that_a_daemon_will_not_finish_and_how_to_end_it() {
+    let server = Server::start();
+    let _daemon = holding(&server, &["--standby"]);
+    let mut standby = sh(&server, &["--standby"], "echo started").spawn();
+    standby.wait_for_stderr("standing by");
+    let timed_out = Run::on(&server, ["pause", "--wait", "0", KEY]).finish();
+    timed_out.stderr_contains("terminate the daemon while that pause waits").expect_status(75);
+    assert_hint_lets_the_pause_finish(&server, "a daemon, which will not finish by itself");
+    assert_eq!(standby.stdout_so_far(), "");
+}
+
+#[test]
+fn pause_says_at_once_when_an_acquired_slot_expires_and_how_to_free_it() {
+    let server = Server::start();
+    Run::on(&server, ["acquire", "--ttl", "150m", "job:slot:2"]).finish().any_output().expect_status(0);
+    let timed_out = Run::on(&server, ["pause", "--wait", "0", KEY]).finish();
+    timed_out.stderr_contains("or free the lock: redlock-run release --force job:slot:2").expect_status(75);
+    assert_hint_lets_the_pause_finish(&server, "'job:slot:2' was taken with acquire and expires in 2h29m");
+}
+
+#[test]
+fn pause_says_at_once_that_the_lock_of_another_tool_never_expires() {
+    let server = Server::start();
+    server.redis.send(&["SET", KEY, "8f3a"]);
+    Run::on(&server, ["pause", KEY]).spawn().wait_for_stderr("it has no expiry");
+}

@@ -317,7 +317,10 @@ fn a_nested_reader_does_not_blame_its_outer_reader_for_a_missing_majority() {
     let mut outer = outer.in_dir(dir.path()).spawn();
     outer.job();
     servers[2].kill();
+    let began = std::time::Instant::now();
     std::fs::write(dir.path().join("go"), "").expect("a file");
     let outcome = outer.finish().any_output();
-    outcome.check(matches!(outcome.code(), Some(0 | 69 | 75)), "no complaint about REDLOCK_RUN_HELD");
+    // A run that blames its outer run gives up at once, although the node may come back.
+    outcome.check(began.elapsed() >= Duration::from_secs(2), "a wait until --wait is over");
+    outcome.stderr_contains("majority").expect_status(69);
 }

@@ -52,7 +52,7 @@ fn the_error_for_a_wrong_password_names_its_source() {
     }
 }
 
-/// A comment, quotes or white space could be part of the password, so it is sent unchanged.
+/// A comment or quotes could be part of the password, so it is sent unchanged.
 #[test]
 fn the_error_for_a_wrong_password_points_out_likely_stray_characters() {
     let server = Server::start_with_password(PASSWORD);
@@ -70,8 +70,8 @@ fn the_error_for_a_wrong_password_points_out_likely_stray_characters() {
     let in_quotes = sh(&server, &["-n"], "true").env("REDLOCK_RUN_PASSWORD", format!("\"{PASSWORD}\""));
     assert_rejected(in_quotes, "quotation marks at both ends");
     for (text, hint) in [
-        (format!("{PASSWORD} \n"), "white space"),
         (format!("# the Redis of the jobs\n{PASSWORD}\n"), "several lines"),
+        (format!("{PASSWORD} REDLOCK_RUN_USER=jobs\n"), "another setting"),
     ] {
         fs::write(&file, text).expect("a file");
         assert_rejected(
@@ -152,4 +152,28 @@ fn the_job_inherits_the_password_variables_for_nested_runs() {
         .finish()
         .stdout("[S3cret] [app] [redis://app]\n")
         .expect_status(0);
+}
+
+#[test]
+fn white_space_around_a_password_is_left_out_only_if_redis_refuses_it() {
+    for (real, saved, is_refused_once, status) in [
+        ("pw", "pw \t\n", true, 0),
+        ("pw", " pw", true, 0),
+        ("pw ", "pw \n", false, 0),
+        ("other", "pw \n", true, 77),
+    ] {
+        let server = Server::start_with_password(real);
+        let file = server.dir().join("password");
+        std::fs::write(&file, saved).expect("a file");
+        for database in [0, 2] {
+            let url = format!("{}?db={database}", server.url());
+            let args =
+                ["-n", "--url", &url, "--password-file", file.to_str().expect("a path"), "-k", "job", "true"];
+            Run::without_url(args).finish().any_output().expect_status(status);
+        }
+        let log: Vec<redis::Value> = server.redis.query(&["ACL", "LOG"]);
+        assert_eq!(log.is_empty(), !is_refused_once, "{saved:?}");
+        let keyspace: String = server.redis.query(&["INFO", "keyspace"]);
+        assert_eq!(keyspace.contains("db2:"), status == 0, "{keyspace}");
+    }
 }

@@ -71,11 +71,14 @@ fn error_replies_are_classified_by_their_code() {
 
 #[test]
 fn a_reply_in_another_protocol_exits_76() {
-    for reply in
-        ["HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n", "220 mail ready\r\n", "SSH-2.0-x\r\n"]
-    {
+    for (reply, cause) in [
+        ("HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\n", "the server answers in HTTP,"),
+        ("SSH-2.0-x\r\n", "the server answers in SSH,"),
+        ("220 mail ready\r\n", "the server does not speak the Redis protocol;"),
+    ] {
         let fake = Fake::answering(reply);
-        refused(tried(&fake.url(), &["-n"]).within(Duration::from_secs(6)), 76, "");
+        let outcome = tried(&fake.url(), &["-n"]).within(Duration::from_secs(6));
+        refused(outcome.stderr_contains("hint: check the port"), 76, cause);
     }
 }
 

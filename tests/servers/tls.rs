@@ -36,6 +36,68 @@ fn a_certificate_file_may_have_a_bom_and_crlf_line_endings() {
     sh(&server, &options, "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
+#[test]
+fn pem_files_work_after_their_line_ends_have_become_spaces_or_escapes() {
+    let Some(files) =
+        Certificates::make("pem_files_work_after_their_line_ends_have_become_spaces_or_escapes")
+    else {
+        return;
+    };
+    let (server, url) = files.server("ecdsa", &["--tls-auth-clients", "yes"]);
+    let read = |name| std::fs::read_to_string(files.file(name)).expect("a file");
+    let run = |authorities: &str, line_end: &str| {
+        for (name, text) in [("ca", authorities), ("cert", &read("rsa.crt")), ("key", &read("rsa.key"))] {
+            std::fs::write(server.dir().join(name), text.replace('\n', line_end)).expect("a file");
+        }
+        let options = ["-n", "--url", &url, "--cacert", "ca", "--cert", "cert", "--cert-key", "key"];
+        sh(&server, &options, "echo ran").in_dir(server.dir()).finish()
+    };
+    for line_end in [" ", "\\n", "\\r\\n", ""] {
+        run(&(read("itself.crt") + &read("ca.crt")), line_end).stdout("ran\n").expect_status(0);
+    }
+    let commented_out = format!("{}# {}", read("itself.crt"), read("ca.crt").replace('\n', " "));
+    run(&commented_out, "\n").stderr_contains("unknown authority").expect_status(77);
+}
+
+#[test]
+fn a_certificate_in_another_form_gets_the_name_of_that_form() {
+    let Some(files) = Certificates::make("a_certificate_in_another_form_gets_the_name_of_that_form") else {
+        return;
+    };
+    let (server, url) = files.server("ecdsa", &[]);
+    for (command, form) in [
+        (
+            "openssl x509 -trustout -addtrust serverAuth -in $CA",
+            "TRUSTED CERTIFICATE; convert it: openssl x509",
+        ),
+        ("openssl x509 -outform der -in $CA", "binary (DER"),
+        ("openssl crl2pkcs7 -nocrl -certfile $CA", "PKCS #7"),
+        ("openssl x509 -pubkey -noout -in $CA", "'PUBLIC KEY'"),
+        ("base64 $CA", "base64 -d"),
+        ("head -n 3 $CA", "cut off"),
+    ] {
+        let convert = Run::of("sh", ["-c", &format!("{command} >other")]).env("CA", files.file("ca.crt"));
+        convert.in_dir(server.dir()).finish().expect_status(0);
+        let run = sh(&server, &["--url", &url, "--cacert", "other"], "echo ran").in_dir(server.dir());
+        run.finish().stderr_contains(form).expect_status(78);
+    }
+}
+
+#[test]
+fn the_key_of_another_certificate_is_named_as_such() {
+    let Some(files) = Certificates::make("the_key_of_another_certificate_is_named_as_such") else { return };
+    let (server, url) = files.server("ecdsa", &[]);
+    for key in ["elsewhere.key", "rsa.key"] {
+        let [ca, cert, key] = ["ca.crt", "ecdsa.crt", key].map(|name| files.file(name));
+        let outcome =
+            sh(&server, &["--url", &url, "--cacert", &ca, "--cert", &cert, "--cert-key", &key], "echo ran")
+                .finish();
+        outcome
+            .stderr_contains("the private key does not belong to the client certificate")
+            .expect_status(78);
+    }
+}
+
 /// The TLS send buffer holds 64 KiB. A waiter names all slots in one request, which is about 100 KB here.
 #[test]
 fn a_request_may_exceed_the_tls_buffer() {

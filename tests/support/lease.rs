@@ -61,3 +61,23 @@ pub(crate) fn assert_held_until_dead(server: &Server, processes: &[Process]) {
         dead
     });
 }
+
+/// Cuts all connections to `server`, and waits until the lock has been renewed after that.
+#[allow(dead_code)] // Not used by the other test programs.
+#[track_caller]
+pub(crate) fn assert_renews_on_a_new_connection(server: &Server) {
+    server.redis.send(&["CLIENT", "KILL", "TYPE", "normal"]);
+    await_renewal(server);
+}
+
+/// Waits until the lock's lease has become longer.
+#[allow(dead_code)] // Not used by the other test programs.
+#[track_caller]
+pub(crate) fn await_renewal(server: &Server) {
+    let mut left = server.redis.pttl(KEY);
+    wait_until("the lock is renewed", SOON, || {
+        let before = std::mem::replace(&mut left, server.redis.pttl(KEY));
+        assert!(left > 0, "the lock is gone");
+        left > before
+    });
+}
