@@ -126,12 +126,12 @@ fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
     // A running job is not overdue, unless it started so long ago that it seems to hang.
     let mut run = holding(&server, &["--ttl", "1h"]);
     overdue(&[]).expect_status(0);
-    let mut value: Value = serde_json::from_str(&server.redis.get(KEY).expect("held")).expect("JSON");
-    let since = std::mem::replace(&mut value["since"], "2026-12-01T03:00:00.000Z".into());
-    server.redis.send(&["SET", KEY, &value.to_string(), "KEEPTTL"]);
+    // The members keep their order, or the value would be that of another tool.
+    let value = server.redis.get(KEY).expect("held");
+    let since = value.parse::<Value>().expect("JSON")["since"].as_str().expect("a time").to_owned();
+    server.redis.send(&["SET", KEY, &value.replace(&since, "2026-12-01T03:00:00.000Z"), "KEEPTTL"]);
     overdue(&[]).stdout_contains("; running for ").expect_status(1);
-    value["since"] = since;
-    server.redis.send(&["SET", KEY, &value.to_string(), "KEEPTTL"]);
+    server.redis.send(&["SET", KEY, &value, "KEEPTTL"]);
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
     // A manual run without --once-per counts too.
