@@ -22,8 +22,11 @@ fn finish_undisturbed(server: &Server, mut run: Running, gate: &Gate) {
     let outcome = run.finish();
     let quiet = outcome.stdout_text().lines().count() == 1;
     outcome.check(quiet, "no TERM for the job");
-    let lines = outcome.stderr_text().lines().count();
-    outcome.check(lines <= 1, "at most one warning");
+    let told = outcome.stderr_text();
+    let is_resolved = told.lines().count() == 2
+        && told.contains("trying again\n")
+        && (told.ends_with("renewed lock 'job' again\n") || told.contains("\nredlock-run: released lock"));
+    outcome.check(told.is_empty() || is_resolved, "at most one warning, and then its all-clear");
     outcome.any_output().expect_status(0);
     assert!(!server.redis.exists(KEY));
 }
