@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::lock::waiters::{Waiters, all_succeed, end};
+use crate::support::cluster::Cluster;
 use crate::support::jobs::{Gate, SLEEPS};
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
@@ -101,4 +102,20 @@ fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
     master.send(&["ACL", "SETUSER", "default", "+psync"]);
     all_succeed(runs);
     assert!(waiters.served() == "1 2 3" || has_stalled(), "served {}", waiters.served());
+}
+
+/// A former master that is cut off would not know of a pause that the new master has.
+#[test]
+fn a_further_slot_is_used_only_if_the_replica_of_the_first_confirms_that_there_is_no_pause() {
+    let cluster = Cluster::start(1);
+    let masters =
+        |key: &String| [key.clone(), format!("{key}:slot:2")].map(|it| cluster.initial_master_of(&it));
+    let key =
+        (0..1000).map(|number| format!("job{number}")).find(|key| masters(key) == [0, 1]).expect("a key");
+    let run = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(0)).finish();
+    run(&["acquire", "--wait", "20s", "--ttl", "1h", &key]).any_output().expect_status(0);
+    let in_second_slot = || run(&["-n", "--slots", "2", "-k", &key, "true"]);
+    in_second_slot().expect_status(0);
+    cluster.servers[3].pause();
+    in_second_slot().stderr_contains("has not confirmed").expect_status(69);
 }
