@@ -1,6 +1,6 @@
 //! `EVAL`: the real scripts, in Lua 5.1, with the conversions that Redis makes.
 
-use crate::store::{Reply, stores};
+use super::{Reply, Store};
 use mlua::{Function, Lua, Value, Variadic};
 use redlock_run::protocol::SCRIPTS;
 use std::collections::BTreeMap;
@@ -19,15 +19,11 @@ pub(crate) struct Scripts {
     compiled: BTreeMap<&'static str, (&'static str, Function)>,
 }
 
-/// The node on which the present script runs.
-struct OnNode(usize);
-
 impl Scripts {
     pub(crate) fn new() -> mlua::Result<Self> {
         let lua = Lua::new();
         let pcall = lua.create_function(|lua, words: Variadic<String>| {
-            let node = lua.app_data_ref::<OnNode>().expect("a running script").0;
-            let reply = stores()[node].call(&words);
+            let reply = lua.app_data_mut::<Store>().expect("a running script").call(&words);
             to_lua(lua, reply)
         })?;
         lua.load(REDIS).call::<()>(pcall)?;
@@ -39,14 +35,16 @@ impl Scripts {
     }
 
     /// Takes the words after `EVAL`. Returns the script's name and its reply.
-    pub(crate) fn eval(&self, node: usize, words: &[String]) -> (&'static str, Reply) {
+    pub(crate) fn eval(&self, store: &mut Store, words: &[String]) -> (&'static str, Reply) {
         let (name, code) = &self.compiled[words[0].as_str()];
         let (keys, arguments) = words[2..].split_at(words[1].parse().unwrap());
-        self.lua.set_app_data(OnNode(node));
+        self.lua.set_app_data(std::mem::take(store));
         self.lua.globals().set("KEYS", keys).unwrap();
         self.lua.globals().set("ARGV", arguments).unwrap();
         // This Redis refuses nothing, so no script may fail.
-        (name, from_lua(&code.call(()).unwrap_or_else(|error| panic!("{name}.lua has failed: {error}"))))
+        let reply = code.call(()).unwrap_or_else(|error| panic!("{name}.lua has failed: {error}"));
+        *store = self.lua.remove_app_data().unwrap();
+        (name, from_lua(&reply))
     }
 }
 

@@ -1,16 +1,7 @@
 //! The data of one Redis, and the commands that the scripts call.
 
-use crate::kernel;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
-
-/// One for each node. The network changes them, and the rules look at them.
-static STORES: Mutex<Vec<Store>> = Mutex::new(Vec::new());
-
-pub(crate) fn stores() -> MutexGuard<'static, Vec<Store>> {
-    STORES.lock().unwrap()
-}
 
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
@@ -58,19 +49,15 @@ pub(crate) struct Store {
     data: BTreeMap<String, Data>,
     /// In ms since 1970.
     expiries: BTreeMap<String, i64>,
-    /// How far this server's clock is ahead.
-    pub(crate) ahead: Duration,
+    /// The server's time since 1970. It stands still unless its owner sets it.
+    pub(crate) clock: Duration,
     /// The keys that were read (false) or changed (true), in order. For `CLIENT TRACKING`.
     pub(crate) touched: Vec<(String, bool)>,
 }
 
 impl Store {
-    fn clock(&self) -> Duration {
-        kernel::BOOTED + self.ahead + Duration::from_nanos(kernel::now().nanos())
-    }
-
     pub(crate) fn millis(&self) -> i64 {
-        self.clock().as_millis() as i64
+        self.clock.as_millis() as i64
     }
 
     fn has_expired(&self, key: &str) -> bool {
@@ -121,7 +108,7 @@ impl Store {
             (from_start(number(0)).max(0) as usize).min(end)..end
         };
         let option = |word: &str| rest.iter().skip(1).position(|it| it == word).map(|at| at + 1);
-        let (clock, now) = (self.clock(), self.millis());
+        let (clock, now) = (self.clock, self.millis());
         match name {
             "RPUSH" | "LPUSH" => drop(self.data.entry(key.into()).or_insert(Data::List(VecDeque::new()))),
             "ZADD" => drop(self.data.entry(key.into()).or_insert(Data::Sorted(BTreeSet::new()))),
@@ -171,7 +158,7 @@ impl Store {
                 let range = range(set.len());
                 Reply::texts(set.iter().take(range.end).skip(range.start))
             }
-            // Only the form `[FROM (TO`.
+            // Only the form `[FROM (TO`, which the scripts use.
             ("ZRANGEBYLEX", Some(Data::Sorted(set))) => {
                 Reply::texts(set.range(rest[0][1..].to_owned()..rest[1][1..].to_owned()))
             }
@@ -179,7 +166,7 @@ impl Store {
             ("ZRANK" | "LPOP", None) => Reply::Nil,
             ("LRANGE" | "ZRANGE" | "ZRANGEBYLEX", None) => Reply::List(Vec::new()),
             (
-                "GETRANGE" | "RPUSH" | "LPUSH" | "LRANGE" | "ZADD" | "ZREM" | "ZRANK" | "ZRANGE"
+                "GETRANGE" | "RPUSH" | "LPUSH" | "LPOP" | "LRANGE" | "ZADD" | "ZREM" | "ZRANK" | "ZRANGE"
                 | "ZRANGEBYLEX",
                 _,
             ) => Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into()),

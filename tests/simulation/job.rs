@@ -1,0 +1,98 @@
+//! A job that only takes time. It also plays the guard, and so ends on time even while its run is frozen.
+
+use crate::kernel::{current_process, now};
+use crate::rules::history;
+use crate::story;
+use redlock_run::child::{End, EndReason, JobEvent, JobStatus, SharedState, Trigger};
+use redlock_run::client::{Interrupt, Never, sleep_until};
+use redlock_run::clock::BootTime;
+use redlock_run::protocol::StopKind;
+use redlock_run::run::RunningJob;
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+/// What a job is going to do.
+#[derive(Default)]
+pub(crate) struct Job {
+    pub(crate) lasts: Duration,
+    /// How long it needs after SIGTERM.
+    pub(crate) cleans_up: Duration,
+    /// Called at its start, with its `REDLOCK_RUN_HELD`.
+    pub(crate) starts: Option<Box<dyn FnOnce(String) + Send>>,
+}
+
+pub(crate) struct Running {
+    shared: SharedState,
+    /// When it exits, unless it is killed before.
+    exits: BootTime,
+    cleans_up: Duration,
+    reason: EndReason,
+}
+
+impl Job {
+    pub(crate) fn start(self, shared: SharedState, held: String) -> Running {
+        if let Some(starts) = self.starts {
+            starts(held);
+        }
+        Running { shared, exits: now() + self.lasts, cleans_up: self.cleans_up, reason: EndReason::Itself }
+    }
+}
+
+impl Running {
+    /// When it is over, if its lease is not renewed any more.
+    fn ends(&self) -> BootTime {
+        self.exits.min(self.shared.term_at() + self.cleans_up).min(self.shared.deadline())
+    }
+}
+
+impl RunningJob for Running {
+    fn next(&mut self, mut event_fd: BorrowedFd<'_>, until: BootTime) -> JobEvent {
+        loop {
+            let (term_at, ends) = (self.shared.term_at(), self.ends());
+            history().holds.get_mut(&current_process()).unwrap().until = ends;
+            if self.reason == EndReason::Itself && term_at <= now().min(ends) {
+                (self.reason, self.exits) = (EndReason::Lease, ends);
+                return JobEvent::Termed(Trigger::Lease);
+            }
+            if now() >= ends {
+                story::tell(|| format!("p{}'s job has ended", current_process()));
+                let status =
+                    if ends < self.exits { JobStatus::Killed(libc::SIGKILL) } else { JobStatus::Exited(0) };
+                return JobEvent::Over(End {
+                    reason: self.reason,
+                    status: Some(status),
+                    wrapper_signalled: false,
+                });
+            }
+            let next = if self.reason == EndReason::Itself { term_at.min(ends) } else { ends };
+            let is_woken = sleep_until(next.min(until), &mut event_fd).is_err() || now() >= until;
+            if is_woken && now() < next {
+                return JobEvent::Woken;
+            }
+        }
+    }
+
+    fn pid(&self) -> i32 {
+        1
+    }
+
+    fn stop(&mut self, _: StopKind, _: i32) -> bool {
+        history().was_stopped(current_process());
+        self.exits = self.exits.min(now() + self.cleans_up);
+        true
+    }
+
+    fn lose(&mut self, grace: Duration) {
+        history().was_lost(current_process(), self.shared.deadline());
+        self.shared.stop_by(now() + grace);
+        (self.reason, self.exits) = (EndReason::Lease, self.exits.min(now() + self.cleans_up));
+    }
+
+    fn left_behind(&self) -> usize {
+        0
+    }
+
+    fn clean_up<T>(self, _: End, meanwhile: impl FnOnce(&mut dyn Interrupt) -> T) -> T {
+        meanwhile(&mut Never)
+    }
+}
