@@ -1,6 +1,8 @@
 //! Runs every command in the documentation, and checks that links work and the reference is complete.
 
 mod messages;
+mod moving;
+mod procedures;
 mod secure_setup;
 mod shape;
 mod tutorial;
@@ -65,6 +67,26 @@ fn page(path: &str) -> String {
     fs::read_to_string(Path::new(HOME).join(path)).expect("a page")
 }
 
+/// The text below `heading`, up to the next heading of any level.
+fn section(path: &str, heading: &str) -> String {
+    let text = page(path);
+    let (_, below) =
+        text.split_once(&format!("# {heading}\n")).unwrap_or_else(|| panic!("{path}: {heading}"));
+    below.split("\n##").next().unwrap_or_default().into()
+}
+
+/// The sections whose code blocks need more than a fresh Redis. `moving` and `procedures` run them.
+const PROCEDURES: [(&str, &str); 8] = [
+    ("docs/operating-redis.md", "Restart Redis"),
+    ("docs/operating-redis.md", "Move to another Redis"),
+    ("docs/operating-redis.md", "If the URL stays the same"),
+    ("docs/operating-redis.md", "If the URL changes"),
+    ("docs/operating-redis.md", "If the new server cannot copy the old one"),
+    ("docs/operating-redis.md", "Log in with short-lived tokens"),
+    ("docs/cron.md", "Convert a crontab"),
+    ("docs/leader-election.md", "Pause the daemon"),
+];
+
 /// The path and text of each documentation page.
 fn pages() -> Vec<(PathBuf, String)> {
     let docs = fs::read_dir(Path::new(HOME).join("docs")).expect("docs/");
@@ -105,7 +127,16 @@ impl Reader {
         Self { dir, server, zone: zone_at_three() }
     }
 
+    /// Adds or replaces the program `name`.
+    fn put(&self, name: &str, script: &str) {
+        write_executable(&self.dir.path().join(name), &format!("#!/bin/sh\n{script}\n"), 0o755);
+    }
+
     fn run(&self, lines: &str) -> Outcome {
+        self.shell(lines).finish()
+    }
+
+    fn shell(&self, lines: &str) -> Run {
         let url = self.server.tcp_url();
         let mut lines = lines.replace("sleep 600", "nap 600").replace("pgrep -x sleep", "pgrep -x nap");
         lines = lines.replace("--splay 30s", "--splay 1s");
@@ -120,7 +151,6 @@ impl Reader {
             .env("TZ", &self.zone)
             .env("HOME", self.dir.path())
             .in_dir(self.dir.path())
-            .finish()
     }
 
     /// Returns and clears the log of stub calls.
@@ -137,8 +167,10 @@ fn every_command_works_when_pasted() {
     if tools::find("every_command_works_when_pasted", "redis-cli").is_none() {
         return;
     }
+    let procedures: Vec<Block> =
+        PROCEDURES.iter().flat_map(|(path, heading)| blocks(&section(path, heading))).collect();
     for (file, text) in pages() {
-        for (kind, lines) in blocks(&text) {
+        for (kind, lines) in blocks(&text).into_iter().filter(|block| !procedures.contains(block)) {
             // `tutorial` and `messages` check these blocks.
             if lines.starts_with("# terminal ") || (kind == "text" && file.ends_with("troubleshooting.md")) {
                 continue;

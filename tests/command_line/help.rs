@@ -38,6 +38,11 @@ fn the_short_help_fits_one_screen_with_an_example_the_subcommands_and_the_usual_
         "-n, --nonblock",
         "--schedule EXPR",
         "--time-limit TIME",
+        "-t, --ttl TIME",
+        "-c, --command STRING",
+        "--slots N",
+        "--standby",
+        "redlock-run --help",
     ] {
         assert!(text.contains(part), "{part}:\n{text}");
     }

@@ -1,0 +1,250 @@
+//! Moves to another Redis by each procedure of docs/operating-redis.md, under a daemon with a standby and scheduled jobs.
+
+use std::fs;
+use std::time::Duration;
+
+use nix::sys::signal::Signal::SIGTERM;
+
+use super::{blocks, section};
+use crate::support::flavour::Flavour;
+use crate::support::jobs::{write_executable, zone_at_three};
+use crate::support::run::path_with_the_program;
+use crate::support::server::SYNCS_AT_ONCE;
+use crate::support::wait::{SOON, stays};
+use crate::support::{JobDir, Run, Running, Server, tools, wait_until};
+
+const PAGE: &str = "docs/operating-redis.md";
+const HOSTS: [&str; 2] = ["web1", "web2"];
+
+/// The servers have the same port, as they must if only a DNS record changes.
+const OLD: &str = "127.0.0.1";
+const NEW: &str = "127.0.0.2";
+
+/// The TTL of the daemon, which is short so that a test can outlast it.
+const DAEMON_TTL: Duration = Duration::from_secs(8);
+
+/// Logs its start in `NAME.starts`, and runs until the file `NAME.ends` exists. It finds an overlap without Redis.
+const JOB: &str = r#"#!/bin/sh
+exec 9>"$1.flock"
+flock -n 9 || echo "$1" >>overlaps
+echo "$REDLOCK_RUN_FENCING_TOKEN" >>"$1.starts"
+until [ -e "$1.ends" ]; do sleep 0.1 9>&-; done
+"#;
+
+/// Two hosts, each with a config file and a service `beat`, and the two servers.
+struct Site {
+    daemons: Vec<Running>,
+    dir: JobDir,
+    old: Server,
+    new: Server,
+    zone: String,
+}
+
+impl Site {
+    /// web1 leads the daemon, and web2 stands by. `host` is the name or address in their URL.
+    fn start(test: &str, host: &str) -> Option<Self> {
+        tools::find(test, "redis-cli")?;
+        tools::find(test, "flock")?;
+        if !Flavour::Redis7.needed_to("hand over with FAILOVER") {
+            return None;
+        }
+        // Protected mode refuses every loopback address but 127.0.0.1.
+        let options = [SYNCS_AT_ONCE, ["--protected-mode", "no"]].concat();
+        let old = Server::start_on_port(&options);
+        let port = old.port().to_string();
+        let new = Server::start_with(
+            &[&options[..], &["--bind", NEW, "--bind-source-addr", NEW, "--port", &port]].concat(),
+        );
+        let dir = JobDir::new();
+        write_executable(&dir.path().join("job"), JOB, 0o755);
+        write_executable(&dir.path().join("getent"), "#!/bin/sh\necho \"$(cat record) STREAM\"\n", 0o755);
+        dir.script("record", OLD);
+        for config in HOSTS {
+            dir.script(config, &format!("REDLOCK_RUN_URL=redis://{host}:{port}\n"));
+        }
+        let mut site = Self { daemons: Vec::new(), dir, old, new, zone: zone_at_three() };
+        site.start_daemons();
+        Some(site)
+    }
+
+    fn on(&self, host: &str, line: &str) -> Run {
+        Run::of("sh", ["-c", line])
+            .env("PATH", format!("{}:{}", self.dir.path().display(), path_with_the_program()))
+            .env("REDLOCK_RUN_CONFIG", self.dir.path().join(host))
+            .env("TZ", &self.zone)
+            .in_dir(self.dir.path())
+    }
+
+    fn start_daemon(&self, host: &str) -> Running {
+        let ttl = DAEMON_TTL.as_secs();
+        self.on(host, &format!("exec redlock-run --standby --ttl {ttl} --key beat -- ./job beat")).spawn()
+    }
+
+    fn start_daemons(&mut self) {
+        let before = self.starts("beat").len();
+        for (host, message) in HOSTS.into_iter().zip(["active", "standing by"]) {
+            let mut run = self.start_daemon(host);
+            run.wait_for_stderr(message);
+            self.daemons.push(run);
+        }
+        self.wait_for_starts("beat", before + 1);
+    }
+
+    fn stop_daemons(&mut self) {
+        while let Some(mut run) = self.daemons.pop() {
+            run.signal(SIGTERM);
+            run.finish().any_output().expect_signal(SIGTERM);
+        }
+    }
+
+    /// Starts the crontab line of `job` on both hosts.
+    fn cron(&self, job: &str) -> [Running; 2] {
+        let line = format!("exec redlock-run --schedule '0 3 * * *' --key {job} -- ./job {job}");
+        HOSTS.map(|host| self.on(host, &line).spawn())
+    }
+
+    /// The fencing token of each start of `job`.
+    fn starts(&self, job: &str) -> Vec<u64> {
+        let log = fs::read_to_string(self.dir.path().join(format!("{job}.starts"))).unwrap_or_default();
+        log.lines().map(|token| token.parse().expect("a fencing token")).collect()
+    }
+
+    fn wait_for_starts(&self, job: &str, count: usize) {
+        wait_until(&format!("start {count} of {job}"), SOON, || self.starts(job).len() >= count);
+    }
+
+    fn let_finish(&self, job: &str) {
+        self.dir.script(&format!("{job}.ends"), "");
+    }
+
+    /// Carries out one line of the manual. `nightly` finishes only when `pause` is waiting for it.
+    fn step(&mut self, line: &str) {
+        let port = self.old.port().to_string();
+        let command = line
+            .replace("sudo ", "")
+            .replace("redis-cli", &format!("redis-cli -e -p {port}"))
+            .replace("--url redis-new", &format!("--url {NEW}:{port}"))
+            .replace("6379", &port)
+            .replace("/etc/redlock-run.conf", "\"$REDLOCK_RUN_CONFIG\"")
+            .replace("redis-old", OLD)
+            .replace("redis-new", NEW)
+            .replace("192.0.2.2", NEW);
+        match command.split_whitespace().collect::<Vec<_>>()[..] {
+            ["systemctl", "stop", "beat", ..] => self.stop_daemons(),
+            ["systemctl", "start", "beat", ..] => self.start_daemons(),
+            ["systemctl", "disable", "--now", "redis-server", "#", "on", OLD] => self.old.kill(),
+            ["#", "Now", "point", "the", "DNS", ..] => self.dir.script("record", NEW),
+            ["redlock-run", "pause", ..] => {
+                let mut pause = self.on(HOSTS[0], &command).spawn();
+                pause.wait_for_stderr("waiting for nightly");
+                self.let_finish("nightly");
+                pause.finish().any_output().expect_status(0);
+            }
+            _ => {
+                for host in &HOSTS[..if command.ends_with("# on each host") { 2 } else { 1 }] {
+                    self.on(host, &command).finish().any_output().expect_status(0);
+                }
+            }
+        }
+    }
+
+    /// Follows `steps` while `nightly` runs and its other host waits. After each step, both hosts start the crontab line once
+    /// more, as late hosts would. Returns all of these runs.
+    fn follow(&mut self, steps: &[String]) -> Vec<Running> {
+        let mut runs = Vec::from(self.cron("nightly"));
+        self.wait_for_starts("nightly", 1);
+        for line in steps {
+            self.step(line);
+            runs.extend(self.cron("nightly"));
+        }
+        runs
+    }
+
+    /// Asserts that the new server has taken over, and that nothing has run twice.
+    /// `late_code` is the exit code of a host that starts `nightly` now.
+    fn assert_moved(&mut self, leaders_so_far: usize, late_code: i32) {
+        self.let_finish("report");
+        for (job, code) in [("nightly", late_code), ("report", 0)] {
+            for mut run in self.cron(job) {
+                run.finish().any_output().expect_status(code);
+            }
+        }
+        assert_eq!([self.starts("nightly").len(), self.starts("report").len()], [1, 1]);
+        assert!(self.new.redis.exists("beat") && self.new.redis.exists("report:tick"));
+        assert_eq!(self.starts("beat").len(), leaders_so_far);
+
+        self.daemons[0].signal(SIGTERM);
+        self.wait_for_starts("beat", leaders_so_far + 1);
+        assert!(self.starts("beat").is_sorted_by(|earlier, later| earlier < later));
+        let alert = "redlock-run status --failed --overdue '*' nightly report beat";
+        self.on(HOSTS[1], alert).finish().expect_status(0);
+        assert!(!self.dir.has("overlaps"), "{}", self.dir.read("overlaps"));
+    }
+}
+
+/// The lines of the first code block below each heading.
+fn steps(headings: &[&str]) -> Vec<String> {
+    let first_block = |heading: &&str| blocks(&section(PAGE, heading)).remove(0).1;
+    headings.iter().map(first_block).collect::<String>().lines().map(Into::into).collect()
+}
+
+fn move_to_another_url(test: &str, steps: &[String], late_code: i32) {
+    let Some(mut site) = Site::start(test, OLD) else { return };
+    // Some of these runs wait at the old URL for ever. They stay alive, to show that they start nothing.
+    let _runs = site.follow(steps);
+    site.assert_moved(2, late_code);
+}
+
+#[test]
+fn jobs_keep_running_if_the_url_stays_the_same() {
+    // The label is too long for DNS, so only the `getent` of the test answers.
+    let name = format!("{}.invalid", "r".repeat(64));
+    let Some(mut site) = Site::start("jobs_keep_running_if_the_url_stays_the_same", &name) else { return };
+    let runs = site.follow(&steps(&["Move to another Redis", "If the URL stays the same"]));
+    stays("the leader keeps its lock", DAEMON_TTL, || site.daemons[0].status().is_none());
+    site.let_finish("nightly");
+    for mut run in runs {
+        run.finish().any_output().expect_status(0);
+    }
+    site.assert_moved(1, 0);
+}
+
+#[test]
+fn nothing_runs_twice_if_the_url_changes() {
+    let steps = steps(&["Move to another Redis", "If the URL changes"]);
+    move_to_another_url("nothing_runs_twice_if_the_url_changes", &steps, 0);
+}
+
+#[test]
+fn nothing_runs_twice_without_the_command_failover() {
+    let promote = "redis-cli -h redis-new REPLICAOF NO ONE";
+    assert!(section(PAGE, "If the URL changes").contains(promote));
+    let mut steps = steps(&["Move to another Redis", "If the URL changes"]);
+    let position = |part| steps.iter().position(|line| line.contains(part)).expect("a step");
+    let (failover, stop) = (position("FAILOVER"), position("disable --now"));
+    let stop = steps.remove(stop);
+    steps.splice(failover..=failover, [stop, promote.into()]);
+    move_to_another_url("nothing_runs_twice_without_the_command_failover", &steps, 0);
+}
+
+#[test]
+fn nothing_runs_twice_on_an_empty_server() {
+    let steps = steps(&["If the new server cannot copy the old one"]);
+    // The tick is done, but by `true`, which is another command.
+    move_to_another_url("nothing_runs_twice_on_an_empty_server", &steps, 78);
+}
+
+/// The manual warns of this. It also shows that the other tests would notice an overlap and a repeated tick.
+#[test]
+fn only_changing_the_url_gives_two_leaders_and_repeats_a_tick() {
+    let test = "only_changing_the_url_gives_two_leaders_and_repeats_a_tick";
+    let Some(mut site) = Site::start(test, OLD) else { return };
+    let mut steps = steps(&["If the URL changes"]);
+    steps.retain(|line| line.contains("redlock-run.conf"));
+    site.let_finish("nightly");
+    let _runs = site.follow(&steps);
+    site.wait_for_starts("nightly", 2);
+    let _restarted = site.start_daemon(HOSTS[1]);
+    site.wait_for_starts("beat", 2);
+    assert!(site.dir.read("overlaps").contains("beat"));
+}
