@@ -217,13 +217,10 @@ fn nothing_runs_twice_if_the_url_changes() {
 
 #[test]
 fn nothing_runs_twice_without_the_command_failover() {
-    let promote = "redis-cli -h redis-new REPLICAOF NO ONE";
-    assert!(section(PAGE, "If the URL changes").contains(promote));
+    let (_, instead) = blocks(&section(PAGE, "If the URL changes")).remove(1);
     let mut steps = steps(&["Move to another Redis", "If the URL changes"]);
-    let position = |part| steps.iter().position(|line| line.contains(part)).expect("a step");
-    let (failover, stop) = (position("FAILOVER"), position("disable --now"));
-    let stop = steps.remove(stop);
-    steps.splice(failover..=failover, [stop, promote.into()]);
+    let failover = steps.iter().position(|line| line.contains("FAILOVER")).expect("a step");
+    steps.splice(failover..=failover, instead.lines().map(Into::into));
     move_to_another_url("nothing_runs_twice_without_the_command_failover", &steps, 0);
 }
 
