@@ -2,7 +2,7 @@
 //!
 //! Parsing never panics: a negative or too large value is an error.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// The maximum, in seconds: a thousand years, small enough to rule out overflows.
 const LONGEST: f64 = 1000.0 * 365.25 * 86_400.0;
@@ -96,6 +96,16 @@ fn pair(large: u64, large_unit: &str, small: u64, small_unit: &str) -> String {
 
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The Unix time of `time`, or `None` if it is before 1970.
+pub fn since_1970(time: SystemTime) -> Option<Duration> {
+    time.duration_since(SystemTime::UNIX_EPOCH).ok()
+}
+
+/// The Unix time in milliseconds, which is how times are stored in Redis. It is 0 before 1970.
+pub fn millis_since_1970(time: SystemTime) -> u64 {
+    since_1970(time).map_or(0, millis)
 }
 
 #[cfg(test)]

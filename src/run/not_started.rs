@@ -4,7 +4,7 @@
 use crate::client::{Never, Nodes};
 use crate::clock::BootTime;
 use crate::config::RunConfig;
-use crate::duration::millis;
+use crate::duration::{millis, millis_since_1970};
 use crate::exit_status::ExitStatus;
 use crate::protocol::RecordNotStarted;
 use crate::secrets::only_name;
@@ -17,7 +17,7 @@ pub(super) fn record(config: &RunConfig, nodes: &mut Nodes, status: ExitStatus) 
     let now = SystemTime::now();
     let holder = Holder { program: program_name(config.argv[0].to_bytes()), ..config.options.holder.clone() };
     let holder = holder.new_attempt(now).holder().clone();
-    let ended = millis(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+    let ended = millis_since_1970(now);
     let splay = Some(millis(config.ticks.splay)).filter(|splay| *splay > 0);
     let record =
         &Record { not_started: true, splay, ..Record::new(0, ended, RunEnd::Status(status as u8), holder) };
