@@ -1,5 +1,5 @@
 //! The subcommands, one module each. They share `names` (lock names and patterns), `search`, `slots`,
-//! `client` and `stdout`.
+//! `redis_access` and `stdout`.
 
 mod acquire;
 mod check;

@@ -1,24 +1,26 @@
-//! Fits a table to the terminal. Where it is too narrow, long names are cut and whole columns go.
+//! Fits a table to the terminal. If the terminal is too narrow, long names are shortened and whole columns are left
+//! out.
 
 use super::screen::{Cell, Screen, Tone, cut, cut_in_the_middle};
 use unicode_width::UnicodeWidthStr;
 
 const GAP: usize = 2;
 
-/// How many steps a table takes from wide to narrow.
+/// How many layouts a table has, from the widest to the narrowest. Each layout is called a step.
 const STEPS: usize = 6;
 
-/// A least width: the column is never cut.
+/// As a minimum width in [`Column::least`]: the column keeps its full width at this step.
 pub(super) const WHOLE: usize = usize::MAX;
 
-/// A least width: the column is left out.
+/// As a minimum width in [`Column::least`]: the column is left out at this step.
 pub(super) const GONE: usize = 0;
 
 pub(super) struct Column {
     pub(super) heading: &'static str,
-    /// The least width at each step. The table takes the first step that fits, and shares out the room that is left.
+    /// The column's minimum width at each step. The table uses the first step that fits the terminal, and gives the
+    /// remaining room to the columns that were cut.
     pub(super) least: [usize; STEPS],
-    /// It has names, which are cut in the middle.
+    /// The column contains names, which are shortened in the middle instead of at the end.
     pub(super) has_names: bool,
 }
 
@@ -36,7 +38,8 @@ impl Grid {
         self.headings.clear();
     }
 
-    /// Further rows, below headings if they are the first or need wider columns. A column without any text is left out.
+    /// Formats `rows`. The headings come first if these are the table's first rows, or if the column widths have
+    /// changed. A column without any text is left out.
     pub(super) fn draw<const N: usize>(
         &mut self,
         screen: Screen,
