@@ -1,5 +1,33 @@
 //! When enough nodes agree.
 
+/// A majority of some nodes. Two majorities always share a node, so two holders cannot both have one.
+#[derive(Clone, Copy, Debug)]
+pub struct Quorum {
+    nodes: usize,
+}
+
+impl Quorum {
+    /// `nodes` counts all nodes, whether they can be reached or not.
+    pub const fn of(nodes: usize) -> Self {
+        Self { nodes }
+    }
+
+    /// How many nodes make a majority.
+    pub const fn needed(self) -> usize {
+        self.nodes / 2 + 1
+    }
+
+    /// Whether this many nodes are a majority.
+    pub const fn is_reached_by(self, count: usize) -> bool {
+        count >= self.needed()
+    }
+
+    /// Whether no majority is left without this many nodes.
+    pub const fn is_ruled_out_by(self, count: usize) -> bool {
+        !self.is_reached_by(self.nodes.saturating_sub(count))
+    }
+}
+
 /// The yes and no votes of the nodes so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Votes {
@@ -12,22 +40,21 @@ pub struct Votes {
 }
 
 impl Votes {
-    /// How many nodes make a majority: two majorities always share a node, so two holders cannot both have
-    /// one.
-    pub const fn majority(nodes: usize) -> usize {
-        nodes / 2 + 1
-    }
-
     /// Whether a majority voted yes; `None` while undecided.
     pub const fn outcome(self) -> Option<bool> {
-        let majority = Self::majority(self.nodes);
-        if self.yes >= majority {
+        let quorum = Quorum::of(self.nodes);
+        if quorum.is_reached_by(self.yes) {
             Some(true)
-        } else if self.no > self.nodes - majority {
+        } else if quorum.is_ruled_out_by(self.no) {
             Some(false)
         } else {
             None
         }
+    }
+
+    /// Whether a majority has voted, for either side.
+    pub const fn most_voted(self) -> bool {
+        Quorum::of(self.nodes).is_reached_by(self.yes + self.no)
     }
 
     /// Whether [`Self::outcome`] stays as it is, however the open nodes vote.
@@ -40,13 +67,18 @@ impl Votes {
 
 #[cfg(test)]
 mod tests {
-    use super::Votes;
+    use super::{Quorum, Votes};
 
     #[test]
     fn a_majority_is_more_than_half_of_all_nodes() {
         let majorities = [1, 2, 2, 3, 3, 4, 4];
         for (nodes, majority) in (1..=7).zip(majorities) {
-            assert_eq!(Votes::majority(nodes), majority, "of {nodes}");
+            let quorum = Quorum::of(nodes);
+            assert_eq!(quorum.needed(), majority, "of {nodes}");
+            assert!(quorum.is_reached_by(majority) && !quorum.is_reached_by(majority - 1));
+            assert!(
+                quorum.is_ruled_out_by(nodes - majority + 1) && !quorum.is_ruled_out_by(nodes - majority)
+            );
             assert!(2 * majority > nodes && 2 * (majority - 1) <= nodes);
         }
     }
@@ -58,8 +90,8 @@ mod tests {
                 for no in 0..=nodes - yes {
                     let outcome = Votes { nodes, yes, no, open: 0 }.outcome();
                     let open = nodes - yes - no;
-                    let can_win = yes + open >= Votes::majority(nodes);
-                    let has_won = yes >= Votes::majority(nodes);
+                    let can_win = yes + open >= Quorum::of(nodes).needed();
+                    let has_won = yes >= Quorum::of(nodes).needed();
                     let expected = if has_won {
                         Some(true)
                     } else if can_win {
