@@ -1,5 +1,5 @@
 //! `make bench`: what a run costs beside flock(1), a C program and the redis-cli idiom; how fast a
-//! lock passes from one waiter to the next; what idle holders cost.
+//! lock passes from one waiter to the next, also over a slow link; what idle holders cost.
 //! Last comes what the verbs cost in a large fleet: `ONLY=fleet` leaves out the rest, and fewer `ROUNDS` shrink it.
 //!
 //! No limits are enforced: the machine it runs on decides the absolute figures, so read the ratios,
@@ -17,6 +17,7 @@ mod handoff;
 mod holders;
 mod light;
 mod server;
+mod slow_link;
 mod table;
 
 use std::{env, process::ExitCode};
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
     if env::var("ONLY").as_deref() != Ok("fleet") {
         cycle::compare(&server, etcd.as_ref(), rounds);
         contention::show(&server, etcd.as_ref());
+        slow_link::show(&server, etcd.as_ref());
         drop(etcd);
         cycle::compare_nodes(rounds);
         handoff::show(&server);

@@ -1,11 +1,12 @@
-//! What an uncontended run costs: one request to acquire, one to release, and nothing else.
+//! What an uncontended run costs: one request to acquire, one to release, and nothing else. And what a hand-over costs.
 
-use nix::sys::signal::Signal::SIGTERM;
+use nix::sys::signal::Signal::{SIGCONT, SIGSTOP, SIGTERM};
 
+use super::waiters::{Waiters, end};
 use crate::support::flavour::{Flavour, is_6_2_6_which};
-use crate::support::jobs::{KEY, holding, sh};
+use crate::support::jobs::{KEY, SLEEPS, holding, sh};
 use crate::support::wait::SOON;
-use crate::support::{Proxy, Run, Server, wait_until};
+use crate::support::{Mode, Proxy, Run, Running, Server, wait_until};
 
 /// Runs `true` through the proxy and asserts one connection with this many round trips.
 #[track_caller]
@@ -110,4 +111,52 @@ fn holders_and_waiters_cause_no_error_replies() {
     let failed = |line: &&str| !line.contains("rejected_calls=0,failed_calls=0");
     let failed: Vec<&str> = commands.lines().skip(1).filter(failed).collect();
     assert!(failed.is_empty(), "{failed:?}");
+}
+
+/// The release and the wake-up are one round trip, and the waiter's attempt is the other.
+#[test]
+fn a_hand_over_costs_two_round_trips_with_one_waiter_and_with_twenty() {
+    for count in [1, 20] {
+        let server = Server::start();
+        let (waiters, [of_holder, of_next]) =
+            (Waiters::on(&server), [(); 2].map(|()| Proxy::on_port(&server)));
+        let mut first = Some(waiters.holding(&[]));
+        let mut holder = waiters.wait("holder", &["--ttl", "1h", "--url", of_holder.url()], SLEEPS);
+        // A lone waiter may come after the grant. Of several, the holder knows the next from its grant.
+        if let Some(first) = first.take_if(|_| count == 1) {
+            end(first);
+            holder.job();
+        }
+        // With `--no-trace`, the next run sends no record of its start.
+        let mut runs =
+            vec![waiters.wait("next", &["--no-trace", "--ttl", "1h", "--url", of_next.url()], SLEEPS)];
+        runs.extend(waiters.several(count - 1, &[]));
+        first.into_iter().for_each(end);
+        holder.job();
+        wait_until("the holder has recorded its start", SOON, || {
+            server.redis.get("job:runs").is_some_and(|runs| runs.contains("begun"))
+        });
+        // Suspended waiters wake nobody, so only the holder can have done that.
+        let suspend = |run: &Running| {
+            run.signal(SIGSTOP);
+            wait_until("it is suspended", SOON, || run.wrapper().state() == 'T');
+        };
+        wait_until("the next waiter is suspended in BLPOP", SOON, || {
+            runs[0].signal(SIGCONT);
+            wait_until("it goes on", SOON, || runs[0].wrapper().state() == 'S');
+            suspend(&runs[0]);
+            let sent = String::from_utf8_lossy(&of_next.seen().requests).into_owned();
+            sent.rfind("BLPOP") > sent.rfind("EVAL")
+        });
+        runs[1..].iter().for_each(suspend);
+        let (wake_ups, trips) = (server.redis.calls("rpush"), of_next.seen().round_trips);
+        of_holder.set(Mode::HoldReplies);
+        holder.signal(SIGTERM);
+        wait_until("the lock is released", SOON, || !server.redis.exists(KEY));
+        // Behind the next waiter, one more is woken to check that it comes.
+        assert_eq!(server.redis.calls("rpush") - wake_ups, count.min(2) as u64, "wake-ups without a reply");
+        runs[0].signal(SIGCONT);
+        runs[0].job();
+        assert_eq!(of_next.seen().round_trips - trips, 1, "{count} waiters");
+    }
 }

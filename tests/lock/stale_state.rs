@@ -145,10 +145,10 @@ fn a_step_joins_again_when_its_only_server_returns_to_the_time_before_the_step()
 #[test]
 fn a_holder_cannot_outrun_release_force_by_restoring_one_server_after_the_other() {
     let nodes = Nodes::start(3);
-    let mut holder = nodes.hold(&["--ttl", "3s"], "");
+    let mut holder = nodes.hold(&["--ttl", "1500ms"], "");
     wait_until("it listens for changes", SOON, || nodes.servers[2].redis.calls("hello") > 0);
-    nodes.proxies[1].set(Mode::Overtake(Duration::from_millis(400)));
-    nodes.proxies[2].set(Mode::Overtake(Duration::from_millis(800)));
+    nodes.proxies[1].set(Mode::Overtake(Duration::from_millis(600)));
+    nodes.proxies[2].set(Mode::Overtake(Duration::from_millis(1200)));
     let deletions = || nodes.servers[2].redis.calls("del");
     let before = deletions();
     let mut force = nodes.through_proxies(&["release", "--force", KEY]).spawn();
@@ -261,4 +261,24 @@ fn release_force_leaves_a_reader_alone_that_it_has_not_shown() {
     assert!(nodes.value(0).contains(&format!(",{},", later.pid())), "{}", nodes.value(0));
     shown.finish().any_output().expect_status(79);
     super::waiters::end(later);
+}
+
+/// A release also goes out on a connection that was given up, so that it follows the attempt there.
+#[test]
+fn a_release_that_arrives_twice_is_not_taken_for_a_lost_lock() {
+    let nodes = Nodes::start(3);
+    let gate = Gate::new(&nodes.servers[0]);
+    nodes.proxies[0].set(Mode::HoldReplies);
+    let job = format!("echo $$; {}", gate.wait());
+    let mut run = nodes.through_proxies(&["-k", KEY, "--ttl", "6s", "--", "sh", "-c", &job]).spawn();
+    run.job();
+    wait_until("it has given up its first connection", SOON, || nodes.proxies[0].seen().connections > 1);
+    nodes.proxies[0].set(Mode::Pass);
+    let renewals = || nodes.servers[0].redis.calls("pexpire");
+    let before = renewals();
+    wait_until("it renews on another", SOON, || renewals() > before + 1);
+    // Now the first server decides.
+    nodes.store(2, "another tool");
+    gate.open();
+    run.finish().any_output().expect_status(0);
 }

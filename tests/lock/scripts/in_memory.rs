@@ -47,7 +47,9 @@ fn simulated_reply(reply: &Reply) -> String {
 /// Whether two texts are equal, except that times and TTLs may be `slack` apart, because the real clock goes on.
 fn are_alike(one: &str, other: &str, slack: Duration) -> bool {
     let numbers = |text: &str| -> Vec<u128> {
-        text.split(|letter: char| !letter.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
+        // The state of `K:fence` is two numbers of 16 digits.
+        let parts = text.as_bytes().split(|byte| !byte.is_ascii_digit()).flat_map(|digits| digits.chunks(16));
+        parts.filter_map(|digits| str::from_utf8(digits).ok()?.parse().ok()).collect()
     };
     let is_near = |(one, other): (u128, u128)| match one.max(other) {
         ..1000 => one == other,
