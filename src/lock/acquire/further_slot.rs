@@ -4,13 +4,11 @@
 //! then look at the first. So at least one of the two sees the other.
 
 use super::Acquisition;
-use crate::client::{Denied, FaultKind, Interrupt};
+use crate::client::{Denied, FaultKind, Interrupt, Request};
 use crate::clock::BootTime;
-use crate::key::SideKey;
-use crate::lock::everywhere::does_without;
 use crate::lock::options::{NotAcquired, Progress};
 use crate::lock::round::{decision, is_decided};
-use crate::protocol::LookForPause;
+use crate::protocol::{LookForPause, leave_out_next};
 
 impl Acquisition<'_> {
     /// Whether we may keep the slot. If not, it has been given back, and the next attempt is due.
@@ -21,7 +19,7 @@ impl Acquisition<'_> {
     ) -> Result<bool, NotAcquired> {
         let first_slot = &self.key().without_slot();
         let request = LookForPause { first_slot, outer_runs: &self.options.outer_runs };
-        let mut round = self.nodes.begin(request, self.answer_due());
+        let mut round = self.nodes.begin(&request, self.answer_due());
         self.nodes.finish(&mut round, BootTime::NEVER, interrupt, is_decided)?;
         let mut answers = round.answers.iter().enumerate();
         let pause =
@@ -35,7 +33,7 @@ impl Acquisition<'_> {
             (outcome, None) => {
                 // Without a pause, only data that is no lock counts as a "no".
                 let Err(fault) = outcome else { return Ok(true) };
-                if does_without(self.nodes, &[SideKey::Queue, SideKey::Wake], &fault) {
+                if leave_out_next(self.nodes, request.optional_keys(), &fault) {
                     return self.is_free_of_pauses(interrupt, report);
                 }
                 self.undo_and_go_on(interrupt)?;
