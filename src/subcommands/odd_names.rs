@@ -84,7 +84,7 @@ pub(super) fn refuse_to_take_urls(names: &[OsString], nodes: &mut Nodes) -> Resu
 fn is_a_lock(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
     let side_keys = [SideKey::Fence, SideKey::Last, SideKey::Runs, SideKey::Tick];
     let found = inspect(nodes, &Key::scratch(name.to_vec()), &side_keys, BootTime::NEVER, &mut Never)?;
-    Ok(found.busy.occupant != Occupant::Nobody
+    Ok(found.occupancy.occupant != Occupant::Nobody
         || found.fencing.is_some()
         || found.last.is_some()
         || found.tick.is_some())

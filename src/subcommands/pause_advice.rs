@@ -3,11 +3,11 @@
 use crate::duration::show;
 use crate::key::Key;
 use crate::messages::{self, argument, hint};
-use crate::protocol::Busy;
+use crate::protocol::Occupancy;
 use crate::stored::{Occupant, holders_token};
 
 /// Why the wait will be long, with a hint. `None` for a job that ends by itself.
-pub(super) fn while_waiting(key: &Key, busy: &Busy) -> Option<String> {
+pub(super) fn while_waiting(key: &Key, busy: &Occupancy) -> Option<String> {
     let meanwhile = |what: &str, command: &str| {
         hint(&format!(
             "to {what}, type in another terminal while this pause waits: redlock-run {command} {}",
@@ -36,7 +36,7 @@ pub(super) fn while_waiting(key: &Key, busy: &Busy) -> Option<String> {
 }
 
 /// The hint after the wait has timed out.
-pub(super) fn after_timeout(key: &Key, busy: &Busy) -> Option<String> {
+pub(super) fn after_timeout(key: &Key, busy: &Occupancy) -> Option<String> {
     let key = argument(key);
     match &busy.occupant {
         // Without a waiting pause, a standby would take over.
@@ -52,6 +52,6 @@ pub(super) fn after_timeout(key: &Key, busy: &Busy) -> Option<String> {
 }
 
 /// Once `release` has left the lock to the runs that use its token, it ends with those runs.
-fn is_acquire(busy: &Busy) -> bool {
+fn is_acquire(busy: &Occupancy) -> bool {
     matches!(busy.occupant, Occupant::Acquire(_)) && !busy.occupant.is_pause() && !busy.is_left_to_runs()
 }
