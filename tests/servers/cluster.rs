@@ -265,3 +265,17 @@ fn a_run_that_meets_a_pause_gives_its_further_slot_back() {
         |key: &String| key.strip_prefix("pool:slot:").is_some_and(|rest| !rest.contains(':'));
     assert_eq!(cluster.keys().into_iter().find(is_further_slot), None);
 }
+
+#[test]
+fn a_job_keeps_its_lock_when_one_of_three_nodes_first_turns_out_to_be_a_cluster_in_a_renewal() {
+    let (cluster, servers) = (Cluster::start(0), [Server::start(), Server::start()]);
+    // This server redirects each request for the lock.
+    let proxy = Proxy::on_port(&cluster.servers[(cluster.initial_master_of("job") + 1) % 3]);
+    proxy.set(Mode::Reset);
+    let urls = format!("{} {} {}", servers[0].url(), servers[1].url(), proxy.url());
+    let line = ["--ttl", "4s", "-k", "job", "--", "sh", "-c", "echo $$; sleep 6"];
+    let mut run = Run::without_url(line).env("REDLOCK_RUN_URL", urls).spawn();
+    run.job();
+    proxy.set(Mode::Pass);
+    run.finish().any_output().expect_status(0);
+}
