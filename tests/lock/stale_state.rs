@@ -147,11 +147,11 @@ fn a_holder_cannot_outrun_release_force_by_restoring_one_server_after_the_other(
     let nodes = Nodes::start(3);
     let mut holder = nodes.hold(&["--ttl", "1500ms"], "");
     wait_until("it listens for changes", SOON, || nodes.servers[2].redis.calls("hello") > 0);
-    nodes.proxies[1].set(Mode::Overtake(Duration::from_millis(600)));
-    nodes.proxies[2].set(Mode::Overtake(Duration::from_millis(1200)));
+    nodes.proxies[1].set(Mode::DelayRequests(Duration::from_millis(600)));
+    nodes.proxies[2].set(Mode::DelayRequests(Duration::from_millis(1200)));
     let deletions = || nodes.servers[2].redis.calls("del");
     let before = deletions();
-    let mut force = nodes.through_proxies(&["release", "--force", KEY]).spawn();
+    let mut force = nodes.through_proxies(&["release", "--command-timeout", "9s", "--force", KEY]).spawn();
     wait_until("the last deletion has arrived", SOON, || deletions() > before);
     nodes.proxies.iter().for_each(|proxy| proxy.set(Mode::Pass));
     force.finish().stderr_contains("is released").expect_status(0);

@@ -21,6 +21,8 @@ pub(crate) enum Mode {
     Pass,
     /// Replies are delayed by this much.
     Delay(Duration),
+    /// Requests are delayed by this much.
+    DelayRequests(Duration),
     /// Connections stay up and nothing moves in either direction; what was sent meanwhile
     /// arrives when the mode is switched back, as after a network that was cut.
     BlackHole,
@@ -198,7 +200,10 @@ impl Connection {
 
     fn requests(&self, server: &Socket, bytes: &[u8]) -> io::Result<()> {
         self.count(bytes);
-        self.wait_while(&[Mode::BlackHole])?;
+        let phase = self.wait_while(&[Mode::BlackHole])?;
+        if let Some(Mode::DelayRequests(length)) = phase.mode {
+            phase.wait_for_end(Some(length));
+        }
         let mut server = server;
         match &*self.state.replaced.lock().expect("not poisoned") {
             Some((name, by)) => server.write_all(&self.with_replaced(bytes, name, by)),
