@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::signal::Signal::SIGTERM;
+use nix::sys::signal::Signal::{SIGCONT, SIGSTOP, SIGTERM};
 use serde_json::Value;
 
 use super::compatibility::{Release, releases};
 use super::keep_alive::KeptAlive;
+use crate::lock::waiters::{Waiters, all_succeed};
 use crate::support::jobs::{Gate, KEY, SLEEPS, holding, zone_at_three};
 use crate::support::past::pass;
 use crate::support::run::PROGRAM;
@@ -64,18 +65,22 @@ fn readers_keep_an_old_run_out_and_wake_it_when_the_last_has_ended() {
     }
 }
 
-/// The releases that have `--schedule`.
-fn with_schedule(test: &str) -> Vec<Release> {
-    let has_it =
-        |old: &Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains("--schedule");
+/// The releases that have `option`.
+fn with_option(option: &str, test: &str) -> Vec<Release> {
+    let has_it = |old: &Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains(option);
     let all = releases(test);
     assert!(all.is_empty() || all.iter().any(has_it));
     all.into_iter().filter(has_it).collect()
 }
 
+/// 1.1.0 and later releases, because 1.1.0 has added `--standby`.
+fn since_1_1_0(test: &str) -> Vec<Release> {
+    with_option("--standby", test)
+}
+
 #[test]
 fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
-    for old in with_schedule("old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn") {
+    for old in with_option("--schedule", "old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn") {
         let (server, zone, note) = (Server::start(), zone_at_three(), "𝄞".repeat(200));
         let run = |program: &Path, args: &[&str]| {
             Run::of(program, args).env("REDLOCK_RUN_URL", server.url()).env("TZ", &zone).finish()
@@ -102,7 +107,10 @@ fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
 
 #[test]
 fn an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick() {
-    for old in with_schedule("an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick") {
+    for old in with_option(
+        "--schedule",
+        "an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick",
+    ) {
         let server = Server::start();
         let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish();
         let line = |command| ["-q", "-k", KEY, "--schedule", "@yearly", "--splay", "1ms", command];
@@ -125,6 +133,8 @@ fn an_old_program_sees_an_ordinary_lock_where_a_daemon_has_a_standby() {
         wait_until("the old run waits", SOON, || server.waiters() == 1);
         leader.signal(SIGTERM);
         successor.job();
+        // A run records its start after 100 ms, and `pass` must find that record.
+        successor.keeps_running(Duration::from_millis(700));
         run(&["status", KEY]).finish().stdout_contains("held").expect_status(0);
         pass(&server, KEY, 5);
         Run::on(&server, ["status", "--failed", "--overdue", KEY]).finish().expect_status(0);
@@ -180,13 +190,8 @@ fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has
 
 #[test]
 fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive() {
-    let releases =
-        releases("status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive");
-    // 1.1.0 is the release that has added `--standby`.
-    let is_recent =
-        |old: &&Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains("--standby");
-    assert!(releases.is_empty() || releases.iter().any(|old| is_recent(&old)));
-    for old in releases.iter().filter(is_recent) {
+    for old in since_1_1_0("status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive")
+    {
         let server = Server::start();
         let run = |args: &[&str]| {
             Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).env("REDLOCK_RUN_TTL", "3s")
@@ -208,5 +213,45 @@ fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_al
         run(&["release", "--token", &lock.token, KEY]).finish().expect_status(0);
         wait_until("the background process has ended", SOON, || lock.process.is_dead());
         assert!(!server.redis.exists(KEY));
+    }
+}
+
+#[test]
+fn old_and_new_waiters_keep_their_order() {
+    for old in since_1_1_0("old_and_new_waiters_keep_their_order") {
+        let server = Server::start();
+        let waiters = Waiters::on(&server);
+        let holder = waiters.holding(&[]);
+        // Each version hands the lock over to its own kind and to the other.
+        let runs = ["old1", "new2", "new3", "old4", "old5", "new6", "old7", "new8"].map(|name| {
+            let program = if name.starts_with("old") { &*old.program } else { PROGRAM.as_ref() };
+            let job = format!("printf '{name} ' >>served; sleep 0.2");
+            waiters.enter(waiters.command_of(program, &["-q", "-k", KEY, "--", "sh", "-c", &job]))
+        });
+        waiters.hand_over(holder, "old1 new2 new3 old4 old5 new6 old7 new8", SOON);
+        all_succeed(runs);
+    }
+}
+
+#[test]
+fn a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out() {
+    for old in since_1_1_0("a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out") {
+        let server = Server::start();
+        let waiters = Waiters::on(&server);
+        let run = |args: &[&str]| waiters.command_of(&old.program, args);
+        let mut holder = run(&["--ttl", "6s", "-k", KEY, "--", "sh", "-c", SLEEPS]).spawn();
+        holder.job();
+        let mut waiter = waiters.wait("waiter", &[], ":");
+        wait_until("the new run waits", SOON, || server.redis.calls("blpop") > 0);
+        holder.signal(SIGSTOP);
+        server.redis.send(&["FLUSHALL"]);
+        wait_until("the lock is delayed", SOON, || server.redis.exists(KEY));
+        run(&["-n", "-k", KEY, "--", "true"]).finish().any_output().expect_status(75);
+        run(&["status", KEY]).finish().stdout_contains("held").expect_status(0);
+        holder.signal(SIGCONT);
+        holder.finish().any_output().expect_status(79);
+        assert_eq!(waiters.served(), "");
+        waiter.signal(SIGTERM);
+        waiter.finish().any_output().expect_signal(SIGTERM);
     }
 }

@@ -1,10 +1,12 @@
 //! Runs that come to one lock one after another, and the order in which their jobs start.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::jobs::{KEY, SLEEPS};
+use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Running, Server, stalls, wait_until};
 
@@ -29,7 +31,12 @@ impl<'a> Waiters<'a> {
 
     /// `redlock-run ARGS`.
     pub(crate) fn command(&self, args: &[&str]) -> Run {
-        Run::without_url(args).env("REDLOCK_RUN_URL", &self.urls).in_dir(self.dir.path())
+        self.command_of(PROGRAM.as_ref(), args)
+    }
+
+    /// The same with `program`, which is another version of redlock-run.
+    pub(crate) fn command_of(&self, program: &Path, args: &[&str]) -> Run {
+        Run::of(program, args).env("REDLOCK_RUN_URL", &self.urls).in_dir(self.dir.path())
     }
 
     /// `redlock-run --key job OPTIONS -- sh -c SCRIPT`.
