@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use crate::lock::waiters::QUEUE;
 use crate::support::jobs::{KEY, zone_at_three};
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Mode, Proxy, Run, Running, Server, trials, wait_until};
@@ -64,6 +65,12 @@ fn supervised_daemons_do_not_overlap_when_redis_restarts_empty() {
                 }
             }
             hosts.count("started") > restart && server.waiters() == 2
+        });
+        // A waiter that has not seen the leader yet is a limit that docs/guarantees.md lists. Each attempt renews its entry.
+        let entries = || server.redis.query::<Vec<String>>(&["ZRANGE", QUEUE, "0", "-1"]);
+        let before = entries();
+        wait_until("both have seen the leader", SOON, || {
+            entries().iter().filter(|entry| !before.contains(entry)).count() == 2 && server.waiters() == 2
         });
         if restart < restarts {
             server.kill();
