@@ -43,8 +43,11 @@ fn serve(listeners: &[TcpListener]) {
 /// The first request is answered as an acquisition, the others with "ours". False: the client has left.
 fn answer(client: &mut TcpStream, granted: &mut bool) -> bool {
     let mut request = [0; 8192];
-    let reply: &[u8] =
-        if *granted { b"$4\r\nours\r\n" } else { b"*4\r\n$5\r\ntaken\r\n$1\r\n7\r\n$0\r\n\r\n$0\r\n\r\n" };
+    let reply: &[u8] = if *granted {
+        b"$4\r\nours\r\n"
+    } else {
+        b"*5\r\n$5\r\ntaken\r\n$1\r\n7\r\n$0\r\n\r\n$0\r\n\r\n$0\r\n\r\n"
+    };
     *granted = true;
     client.read(&mut request).is_ok_and(|length| length > 0) && client.write_all(reply).is_ok()
 }
