@@ -1,0 +1,280 @@
+//! The thread that extends the lease, and restores the lock on nodes that have lost it.
+
+use super::{LeaseEvent, NewOwner, OnExtended, Renewer};
+use crate::backoff::Backoff;
+use crate::client::{Answer, Fault, Interrupted, Nodes, sleep_until, sleep_until_readable};
+use crate::clock::BootTime;
+use crate::lease::Timing;
+use crate::lock::inspect::inspect;
+use crate::lock::options::{Held, LockOptions};
+use crate::lock::round::{is_decided, too_few_answers, vote, votes, votes_with};
+use crate::lock::start_record::StartRecorder;
+use crate::protocol::{Extend, Ownership, Repair, Repaired};
+use crate::stored::Occupant;
+use nix::sys::eventfd::EventFd;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// A run notices `redlock-run stop` within this time, however long its lease is.
+const LISTENS_WITHIN: Duration = Duration::from_secs(4);
+
+/// A lock of `acquire --keep-alive` is restored on a node only after this time, which is longer than `redlock-run
+/// release` retries. Otherwise we could undo a release that has reached only that node so far.
+const OUTLAST_RELEASE: Duration = Duration::from_secs(15);
+
+/// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
+pub(super) fn first_renewal(options: &LockOptions, held: &Held) -> BootTime {
+    held.lease.since + (options.timing.renewal() / 2).min(LISTENS_WITHIN)
+}
+
+struct EventSender {
+    sender: Sender<LeaseEvent>,
+    event_fd: Arc<EventFd>,
+}
+
+impl EventSender {
+    fn send(&self, event: LeaseEvent) {
+        let _ = self.sender.send(event);
+        let _ = self.event_fd.write(1);
+    }
+}
+
+impl Drop for EventSender {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.send(LeaseEvent::RenewerDied);
+        }
+    }
+}
+
+pub(super) struct RenewerThread {
+    nodes: Arc<Mutex<Option<Nodes>>>,
+    options: LockOptions,
+    /// `held.lease` is updated with each renewal.
+    held: Held,
+    goes_on: bool,
+    start_recorder: StartRecorder,
+    publish: OnExtended,
+    /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
+    forgotten: Vec<usize>,
+    restores_from: BootTime,
+    stop: Arc<EventFd>,
+    events: EventSender,
+}
+
+enum Extended {
+    /// A majority has extended it.
+    Yes,
+    /// So many nodes say "not yours" that we cannot have a majority.
+    Lost,
+    /// Too few nodes gave a definite answer.
+    Unknown(Fault),
+}
+
+impl RenewerThread {
+    pub(super) fn new(renewer: &Renewer, publish: OnExtended) -> Self {
+        Self {
+            nodes: Arc::clone(&renewer.nodes),
+            options: renewer.options.clone(),
+            held: renewer.held.clone(),
+            goes_on: renewer.goes_on,
+            start_recorder: renewer.start_recorder.clone(),
+            publish,
+            forgotten: Vec::new(),
+            restores_from: renewer.held.lease.since,
+            stop: Arc::clone(&renewer.stop),
+            events: EventSender { sender: renewer.sender.clone(), event_fd: Arc::clone(&renewer.event_fd) },
+        }
+    }
+
+    /// Extends until stopped, lost, or out of time.
+    pub(super) fn run(mut self) {
+        let mut retry = Timing::retries();
+        let mut failed = 0;
+        let mut lapsed = false;
+        let mut next = first_renewal(&self.options, &self.held);
+        let (mut notified, mut listeners) = (false, Vec::new());
+        // Rate-limits needless checks, caused by a proxy that disconnects after each reply or by a nested run.
+        let mut after_false_alarm = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
+        let mut rest = BootTime::now();
+        loop {
+            // While renewals fail, put off the record of the start, so that it takes no time from their retries.
+            let begins = if failed == 0 { self.start_recorder.due } else { BootTime::NEVER };
+            let until = if notified { BootTime::now() } else { next.min(begins) };
+            let Ok(woken) = sleep_until_readable(&listeners, until, &mut self.stop) else { return };
+            let may_be_lost = notified || woken;
+            if may_be_lost && sleep_until(rest.min(next), &mut self.stop).is_err() {
+                return;
+            }
+            let (now, lease) = (BootTime::now(), self.held.lease);
+            if now >= lease.term_at && !self.goes_on {
+                return;
+            }
+            if now >= lease.valid_until && !std::mem::replace(&mut lapsed, true) {
+                self.events.send(LeaseEvent::Lapsed);
+            }
+            let nodes = Arc::clone(&self.nodes);
+            // Exit if the mutex is poisoned or `stop` has taken the nodes.
+            let Ok(mut nodes) = nodes.lock() else { return };
+            let Some(nodes) = nodes.as_mut() else { return };
+            if !may_be_lost && now >= begins {
+                let run = (&self.options, &self.held);
+                let Ok(()) = self.start_recorder.record(nodes, run, next, &mut self.stop) else { return };
+                (notified, listeners) = nodes.listeners();
+                continue;
+            }
+            // Do not subscribe on a retry: subscribing may have caused the failure.
+            // Nor as a reader: each renewal changes the key, and would notify all the others.
+            if failed == 0 && !self.options.mode.is_shared() {
+                nodes.listen();
+            }
+            // After a notification, only check the lock. A renewal would change the key, so an outer and a nested run
+            // would notify each other endlessly. But a renewal that is due is never replaced by a check, because
+            // constant notifications would then let the lease run out.
+            let ttl = if may_be_lost && now < lease.renew_at {
+                Extend::CHECK_ONLY
+            } else {
+                self.options.timing.ttl()
+            };
+            let extended = self.extend(nodes, ttl, now + lease.longest_try(now));
+            (notified, listeners) = nodes.listeners();
+            match extended {
+                Err(Interrupted) => return,
+                Ok(Extended::Yes) => {
+                    failed = 0;
+                    lapsed = false;
+                    retry.reset();
+                    next = self.held.lease.renew_at;
+                    if self.options.mode.is_shared() {
+                        // A reader gets no notifications, so it must renew this often to notice `redlock-run stop`.
+                        next = next.min(self.held.lease.since + LISTENS_WITHIN);
+                    }
+                    if may_be_lost {
+                        rest = BootTime::now() + after_false_alarm.next_delay();
+                    } else {
+                        after_false_alarm.reset();
+                    }
+                }
+                Ok(Extended::Lost) => return self.lose(nodes),
+                Ok(Extended::Unknown(fault)) => {
+                    failed += 1;
+                    self.events.send(LeaseEvent::Failing(fault, failed));
+                    // The first retry comes at once: most failures are a connection that was cut while idle.
+                    next = BootTime::now();
+                    if failed > 1 {
+                        next = next + retry.next_delay();
+                    }
+                    // Do not sleep past the end of the lease.
+                    let end = if self.goes_on { lease.valid_until } else { lease.term_at };
+                    if BootTime::now() < end {
+                        next = next.min(end);
+                    }
+                }
+            }
+        }
+    }
+
+    fn extend(&mut self, nodes: &mut Nodes, ttl: Duration, limit: BootTime) -> Result<Extended, Interrupted> {
+        // A node that was down during the attempt may only now turn out to be a cluster. A merge renumbers the nodes.
+        if nodes.merge_if_due(&mut self.stop)? {
+            self.forgotten.clear();
+        }
+        let forgotten = self.forgotten.clone();
+        let request = Extend {
+            key: &self.options.slots[self.held.slot],
+            mode: &self.options.mode,
+            token: self.held.value.token(),
+            ttl,
+            outer_runs: &self.options.outer_runs,
+            rejoins: if self.held.joined { &forgotten } else { &[] },
+        };
+        let mut round = nodes.begin(request, limit);
+        nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, is_decided)?;
+        if votes(&round.answers).outcome() == Some(true) && ttl != Extend::CHECK_ONLY {
+            let ours =
+                round.answers.iter().flatten().flatten().filter(|answer| answer.reply != Ownership::NotOurs);
+            self.held.lease =
+                self.options.timing.lease(ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER));
+            (self.publish)(self.held.lease);
+            self.events.send(LeaseEvent::Extended(self.held.lease));
+            // The lease is extended. Wait for the remaining replies, which show where the lock must be restored.
+            nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
+        }
+        let standing = votes_with(&round.answers, |index, answer| {
+            vote(answer?).or(self.forgotten.contains(&index).then_some(false))
+        });
+        for (index, answer) in round.answers.iter().enumerate() {
+            if let Some(ours) = answer.as_ref().and_then(vote) {
+                self.forgotten.retain(|forgotten| *forgotten != index);
+                self.forgotten.extend((!ours).then_some(index));
+            }
+        }
+        if self.forgotten.iter().any(|index| !forgotten.contains(index)) {
+            if self.held.joined {
+                // A node that newly lacks our token may still have the outer run's lock. Ask again, and this time join
+                // the lock there.
+                return self.extend(nodes, ttl, limit);
+            } else if self.options.holder.keep_alive {
+                self.restores_from = BootTime::now() + OUTLAST_RELEASE;
+            }
+        }
+        match standing.outcome() {
+            Some(true) => {
+                let replies = round.answers.replies().copied();
+                // Only a majority counts: a node that has missed the end of a stopped run keeps that request.
+                let mut requests: Vec<_> = replies.filter_map(Ownership::stop_request).collect();
+                requests.sort_unstable();
+                if let Some(kind) = requests.into_iter().nth_back(nodes.quorum().needed() - 1) {
+                    self.events.send(LeaseEvent::ToStop(kind));
+                }
+                let joined = |answer: &Answer<Ownership>| answer.reply.has_joined();
+                // Only the outer run restores a lock that we have joined, and our next renewal joins it again.
+                let may_restore = BootTime::now() >= self.restores_from;
+                if may_restore
+                    && !self.forgotten.is_empty()
+                    && !round.answers.iter().flatten().flatten().any(joined)
+                {
+                    self.restore(nodes)?;
+                }
+                Ok(Extended::Yes)
+            }
+            Some(false) => Ok(Extended::Lost),
+            None => Ok(Extended::Unknown(too_few_answers(round.answers))),
+        }
+    }
+
+    /// Sets the lock again on nodes that have lost it, while a majority still has it.
+    fn restore(&mut self, nodes: &mut Nodes) -> Result<(), Interrupted> {
+        let request = Repair {
+            key: &self.options.slots[self.held.slot],
+            mode: &self.options.mode,
+            token: self.held.value.token(),
+            value: Some(&self.held.value),
+            ttl: self.options.timing.ttl(),
+            fencing: self.held.fencing,
+            newest: None,
+        };
+        let mut round =
+            nodes.begin_with(request, self.held.lease.term_at, |index| self.forgotten.contains(&index));
+        nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
+        let restored = |index: &usize| matches!(&round.answers[*index], Some(Ok(answer)) if answer.reply != Repaired::NotOurs);
+        if self.forgotten.iter().any(restored) {
+            self.start_recorder.repeat();
+        }
+        self.forgotten.retain(|index| !restored(index));
+        Ok(())
+    }
+
+    /// Reports the loss at once, then looks up and reports the new holder.
+    fn lose(&mut self, nodes: &mut Nodes) {
+        self.events.send(LeaseEvent::Lost);
+        let key = &self.options.slots[self.held.slot];
+        let found = inspect(nodes, key, &[], self.held.lease.valid_until, &mut self.stop);
+        self.events.send(LeaseEvent::NewOwner(match found {
+            Ok(found) if found.occupancy.occupant == Occupant::Nobody => NewOwner::Nobody,
+            Ok(found) => NewOwner::Holder(Box::new(found.occupancy)),
+            Err(_) => NewOwner::Unknown,
+        }));
+    }
+}
