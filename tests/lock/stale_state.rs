@@ -198,6 +198,54 @@ fn a_tie_between_a_new_holder_and_an_old_one_is_no_answer() {
     holder.finish().any_output().expect_signal(SIGTERM);
 }
 
+/// Leaves `value` on the last of three servers, and makes the first one unreachable.
+fn make_a_tie(nodes: &Nodes, value: &str) {
+    nodes.store(2, value);
+    nodes.proxies[0].set(Mode::Reset);
+}
+
+#[test]
+fn two_different_pauses_are_no_tie() {
+    let nodes = Nodes::start(3);
+    let pause = |run: Run| run.finish().any_output().expect_status(0);
+    pause(nodes.run(&["pause", "--for", "1h", "--note", "first", KEY]));
+    nodes.until_all_have_the_lock();
+    let first = nodes.value(2);
+    pause(nodes.run(&["pause", "--for", "2h", "--note", "second", KEY]));
+    wait_until("all nodes have the second pause", SOON, || {
+        (0..3).all(|it| nodes.value(it).contains("second"))
+    });
+    make_a_tie(&nodes, &first);
+    nodes.through_proxies(&["status", KEY]).finish().any_output().stdout_contains("held").expect_status(0);
+    pause(nodes.through_proxies(&["pause", "--for", "3h", KEY]));
+}
+
+#[test]
+fn a_tie_at_one_lock_does_not_keep_release_and_resume_from_the_others() {
+    let nodes = Nodes::start(3);
+    let old_token = nodes.acquire();
+    let old = nodes.value(2);
+    nodes.release(&old_token);
+    wait_until("all nodes are free", SOON, || (0..3).all(|node| nodes.value(node).is_empty()));
+    let token = nodes.run(&["acquire", "--ttl", "1h", "--wait", "10s", KEY, "other"]).finish().stdout_text();
+    nodes.run(&["pause", "--for", "1h", "paused"]).finish().any_output().expect_status(0);
+    make_a_tie(&nodes, &old);
+    nodes
+        .through_proxies(&["status", KEY])
+        .finish()
+        .any_output()
+        .stdout_contains("unknown")
+        .expect_status(69);
+    let is_free = |key| !nodes.servers[1].redis.exists(key) && !nodes.servers[2].redis.exists(key);
+    // `resume` fails in the end, because the pause may remain on the first server.
+    let resumed = nodes.through_proxies(&["resume", KEY, "paused"]).finish();
+    resumed.stderr_contains("resumed job 'paused'").expect_status(69);
+    assert!(is_free("paused"));
+    let released = nodes.through_proxies(&["release", "--token", token.trim(), KEY, "other"]).finish();
+    released.expect_status(0);
+    assert!(is_free("other") && nodes.value(1).is_empty());
+}
+
 #[test]
 fn stop_ends_a_step_although_its_token_is_released_at_that_moment() {
     let nodes = Nodes::start(1);
