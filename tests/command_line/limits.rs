@@ -5,9 +5,11 @@ use crate::support::jobs::KEY;
 use crate::support::wait::SOON;
 use crate::support::{Outcome, Run, Server, wait_until};
 
-/// Runs a job that exits with 5, under `ulimit LIMIT`.
+/// Runs a job that prints `done` and exits with 5, under `ulimit LIMIT`.
 fn run_with_ulimit(server: &Server, limit: &str, option: &str) -> Outcome {
-    let line = format!("ulimit {limit}; exec redlock-run {option} --key {KEY} -w 200ms -- sh -c 'exit 5'");
+    let line = format!(
+        "ulimit {limit}; exec redlock-run {option} --key {KEY} -w 200ms -- sh -c 'echo done; exit 5'"
+    );
     Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).finish()
 }
 
@@ -41,7 +43,12 @@ fn running_out_of_memory_never_panics_and_leaves_no_lock() {
     let server = Server::start();
     let run = |kilobytes: u32| {
         let outcome = run_with_ulimit(&server, &format!("-v {kilobytes}"), "");
-        // If the wrapper died while it held the lock, the guard releases it.
+        // The guard exits with the job, so after a crash between the job's end and the release, the lock must expire.
+        if outcome.code().is_none() && outcome.stdout_text() == "done\n" {
+            outcome.check(server.redis.pttl(KEY) != -1, "a lock that expires");
+            server.redis.send(&["DEL", KEY]);
+        }
+        // After an earlier crash, the guard releases the lock.
         wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
         outcome
     };

@@ -141,22 +141,29 @@ fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
     outcome.stderr_contains("runs as another user").stderr_contains("hint: ").any_output().expect_status(79);
 }
 
-/// The renewer thread cannot start while the job has exhausted the process limit.
+/// The renewer thread cannot start while the user's processes are at their limit.
 #[test]
-fn a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease() {
-    let test = "a_job_that_briefly_exhausts_the_process_limit_keeps_its_lease";
+fn a_run_that_is_briefly_at_the_process_limit_keeps_its_lease() {
+    let test = "a_run_that_is_briefly_at_the_process_limit_keeps_its_lease";
     let Some((server, dir)) = set_up_for_all_users(test) else { return };
-    let program = dir.world_executable_copy();
     // An unused uid, since the limit counts all of a user's processes.
-    let user = 61_000 + std::process::id() % 1000;
-    // Seven sleeps, the shell, the wrapper and the guard make ten. The lease is 4 s, and the renewer is due after 0.5
-    // s.
-    let job = "for i in 1 2 3 4 5 6 7; do sleep 1.5 & done; wait; sleep 3; exit 5";
-    let line = format!("ulimit -u 10; exec {program} --ttl 4s --key {KEY} -- bash -c '{job}'");
-    let reuid = format!("--reuid={user}");
-    let args = [reuid.as_str(), "--clear-groups", "bash", "-c", &line];
-    let run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
-    run.finish().any_output().expect_status(5);
+    let reuid = format!("--reuid={}", 61_000 + std::process::id() % 1000);
+    let as_user = |line: &str| {
+        let run = Run::of("setpriv", [&reuid, "--clear-groups", "bash", "-c", line]);
+        run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn()
+    };
+    let mut other = as_user(SLEEPS);
+    other.job();
+    // That process, the wrapper, the guard and the job make four.
+    let program = dir.world_executable_copy();
+    let mut run = as_user(&format!("ulimit -u 4; exec {program} --ttl 10s --key {KEY} -c '{SLEEPS}'"));
+    run.job();
+    // The thread is due after 0.1 s.
+    let threads = || fs::read_dir(format!("/proc/{}/task", run.pid())).expect("the wrapper runs").count();
+    stays("the wrapper has one thread", Duration::from_millis(500), || threads() == 1);
+    other.signal(SIGKILL);
+    other.finish().any_output().expect_signal(SIGKILL);
+    await_renewal(&server);
 }
 
 /// Looking up a host name needs a thread, which counts as a process.
