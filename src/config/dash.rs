@@ -11,10 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 pub(super) fn warn_of_background(command: &[OsString], program: &str) -> Option<UserError> {
     let mut words = command.iter().skip_while(|word| base_name(word) != program);
     let shell = words.next()?;
-    let mut options = words.clone().map(|word| word.as_bytes()).take_while(|word| word.starts_with(b"-"));
-    let code = words.find(|word| !word.as_bytes().starts_with(b"-"))?;
-    let is_at_risk = options.any(|letters| letters.contains(&b'c'))
-        && redirects_as_in_bash(code.as_bytes())
+    let is_at_risk = redirects_as_in_bash(code_in(words.map(|word| word.as_bytes()))?)
         && look_up(shell).ok()?.canonicalize().ok()?.ends_with("dash");
     is_at_risk.then(|| {
         let shell = escape(shell.as_bytes());
@@ -23,6 +20,20 @@ pub(super) fn warn_of_background(command: &[OsString], program: &str) -> Option<
         ))
         .hint("write >FILE 2>&1 instead of &>FILE")
     })
+}
+
+/// The code among the `arguments` of a shell, if one of the options is `-c`.
+fn code_in<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
+    let mut has_c = false;
+    loop {
+        let word = arguments.next()?;
+        let Some(letters) = word.strip_prefix(b"-") else { return has_c.then_some(word) };
+        has_c |= letters.contains(&b'c');
+        if letters.contains(&b'o') {
+            // The name of an option follows, as in `-o errexit`.
+            arguments.next();
+        }
+    }
 }
 
 /// Whether `code` has `&>` outside quotes and comments.

@@ -71,6 +71,7 @@ fn a_redirection_that_dash_takes_for_a_background_job_gets_one_warning() {
         (&["-c", "true &>/dev/null"][..], is_dash),
         (&["-q", "-c", "true &>>/dev/null"], is_dash),
         (&["nice", "/bin/sh", "-e", "-c", "true &>/dev/null"], is_dash),
+        (&["/bin/sh", "-o", "errexit", "-c", "true &>/dev/null"], is_dash),
         (&["-c", "true '&>' >/dev/null 2>&1"], false),
         (&["bash", "-c", "true &>/dev/null"], false),
     ] {
