@@ -1,10 +1,10 @@
 //! The thread that extends the lease, and restores the lock on nodes that have lost it.
 
-use super::{LeaseEvent, NewOwner, OnExtended, Renewer};
+use super::events::{EventSender, LeaseEvent, NewOwner};
 use crate::backoff::Backoff;
 use crate::client::{Answer, Fault, Interrupted, Nodes, sleep_until, sleep_until_readable};
 use crate::clock::BootTime;
-use crate::lease::Timing;
+use crate::lease::{Lease, Timing};
 use crate::lock::inspect::inspect;
 use crate::lock::options::{Held, LockOptions};
 use crate::lock::round::{is_decided, too_few_answers, vote, votes, votes_with};
@@ -12,7 +12,6 @@ use crate::lock::start_record::StartRecorder;
 use crate::protocol::{Extend, Ownership, Repair, Repaired};
 use crate::stored::Occupant;
 use nix::sys::eventfd::EventFd;
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,44 +22,28 @@ const LISTENS_WITHIN: Duration = Duration::from_secs(4);
 /// release` retries. Otherwise we could undo a release that has reached only that node so far.
 const OUTLAST_RELEASE: Duration = Duration::from_secs(15);
 
+/// Called with each extended lease, at once and in the renewer's thread.
+pub type OnExtended = Box<dyn Fn(Lease) + Send>;
+
 /// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
 pub(super) fn first_renewal(options: &LockOptions, held: &Held) -> BootTime {
     held.lease.since + (options.timing.renewal() / 2).min(LISTENS_WITHIN)
 }
 
-struct EventSender {
-    sender: Sender<LeaseEvent>,
-    event_fd: Arc<EventFd>,
-}
-
-impl EventSender {
-    fn send(&self, event: LeaseEvent) {
-        let _ = self.sender.send(event);
-        let _ = self.event_fd.write(1);
-    }
-}
-
-impl Drop for EventSender {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.send(LeaseEvent::RenewerDied);
-        }
-    }
-}
-
+#[derive(Clone)]
 pub(super) struct RenewerThread {
-    nodes: Arc<Mutex<Option<Nodes>>>,
-    options: LockOptions,
+    pub(super) nodes: Arc<Mutex<Option<Nodes>>>,
+    pub(super) options: LockOptions,
     /// `held.lease` is updated with each renewal.
-    held: Held,
-    goes_on: bool,
-    start_recorder: StartRecorder,
-    publish: OnExtended,
+    pub(super) held: Held,
+    /// Whether the job goes on when its lease runs out.
+    pub(super) goes_on: bool,
+    pub(super) start_recorder: StartRecorder,
     /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
-    forgotten: Vec<usize>,
-    restores_from: BootTime,
-    stop: Arc<EventFd>,
-    events: EventSender,
+    pub(super) forgotten: Vec<usize>,
+    pub(super) restores_from: BootTime,
+    pub(super) stop: Arc<EventFd>,
+    pub(super) events: EventSender,
 }
 
 enum Extended {
@@ -73,23 +56,8 @@ enum Extended {
 }
 
 impl RenewerThread {
-    pub(super) fn new(renewer: &Renewer, publish: OnExtended) -> Self {
-        Self {
-            nodes: Arc::clone(&renewer.nodes),
-            options: renewer.options.clone(),
-            held: renewer.held.clone(),
-            goes_on: renewer.goes_on,
-            start_recorder: renewer.start_recorder.clone(),
-            publish,
-            forgotten: Vec::new(),
-            restores_from: renewer.held.lease.since,
-            stop: Arc::clone(&renewer.stop),
-            events: EventSender { sender: renewer.sender.clone(), event_fd: Arc::clone(&renewer.event_fd) },
-        }
-    }
-
     /// Extends until stopped, lost, or out of time.
-    pub(super) fn run(mut self) {
+    pub(super) fn run(mut self, publish: &OnExtended) {
         let mut retry = Timing::retries();
         let mut failed = 0;
         let mut lapsed = false;
@@ -137,7 +105,7 @@ impl RenewerThread {
             } else {
                 self.options.timing.ttl()
             };
-            let extended = self.extend(nodes, ttl, now + lease.longest_try(now));
+            let extended = self.extend(nodes, ttl, now + lease.longest_try(now), publish);
             (notified, listeners) = nodes.listeners();
             match extended {
                 Err(Interrupted) => return,
@@ -175,7 +143,13 @@ impl RenewerThread {
         }
     }
 
-    fn extend(&mut self, nodes: &mut Nodes, ttl: Duration, limit: BootTime) -> Result<Extended, Interrupted> {
+    fn extend(
+        &mut self,
+        nodes: &mut Nodes,
+        ttl: Duration,
+        limit: BootTime,
+        publish: &OnExtended,
+    ) -> Result<Extended, Interrupted> {
         // A node that was down during the attempt may only now turn out to be a cluster. A merge renumbers the nodes.
         if nodes.merge_if_due(&mut self.stop)? {
             self.forgotten.clear();
@@ -196,7 +170,7 @@ impl RenewerThread {
                 round.answers.iter().flatten().flatten().filter(|answer| answer.reply != Ownership::NotOurs);
             self.held.lease =
                 self.options.timing.lease(ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER));
-            (self.publish)(self.held.lease);
+            publish(self.held.lease);
             self.events.send(LeaseEvent::Extended(self.held.lease));
             // The lease is extended. Wait for the remaining replies, which show where the lock must be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
@@ -214,7 +188,7 @@ impl RenewerThread {
             if self.held.joined {
                 // A node that newly lacks our token may still have the outer run's lock. Ask again, and this time join
                 // the lock there.
-                return self.extend(nodes, ttl, limit);
+                return self.extend(nodes, ttl, limit, publish);
             } else if self.options.holder.keep_alive {
                 self.restores_from = BootTime::now() + OUTLAST_RELEASE;
             }
