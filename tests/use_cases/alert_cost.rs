@@ -33,7 +33,8 @@ fn the_alert_over_a_thousand_full_histories_reads_at_most_two_megabytes() {
         ("a daemon that crashes", "true", ["--standby true", "--standby false"], JOBS),
     ] {
         let server = Server::start();
-        for line in [first].into_iter().chain([then[0]; 55]).chain([then[1]]) {
+        // Enough to fill the history even with the shortest process ids and host names.
+        for line in [first].into_iter().chain([then[0]; 64]).chain([then[1]]) {
             let run = Run::on(&server, ["-qk", "model"].into_iter().chain(line.split(' ')));
             run.into_command().output().expect("the program");
         }
