@@ -11,7 +11,8 @@ use crate::table::quantile;
 
 /// Each starts a run of `/bin/true` as soon as its last one has ended.
 const WORKERS: usize = 20;
-const ROUNDS: usize = 5;
+/// Single rounds differ by a tenth, which is more than two versions do.
+const ROUNDS: usize = 15;
 const ROUND: Duration = Duration::from_secs(2);
 
 /// Prints the table. The commands take turns in each round.
