@@ -95,6 +95,7 @@ fn an_old_request_to_stop_on_one_server_does_not_end_a_later_step() {
     assert_eq!(step.stderr_so_far(), "");
     let status = nodes.run(&["status", KEY]).finish();
     status.check(!status.stdout_text().contains("stop"), "no word of a stop");
+    status.stdout_contains("held").expect_status(0);
 }
 
 #[test]
@@ -145,10 +146,10 @@ fn a_step_joins_again_when_its_only_server_returns_to_the_time_before_the_step()
 #[test]
 fn a_holder_cannot_outrun_release_force_by_restoring_one_server_after_the_other() {
     let nodes = Nodes::start(3);
-    let mut holder = nodes.hold(&["--ttl", "1500ms"], "");
+    let mut holder = nodes.hold(&["--ttl", "3s"], "");
     wait_until("it listens for changes", SOON, || nodes.servers[2].redis.calls("hello") > 0);
-    nodes.proxies[1].set(Mode::DelayRequests(Duration::from_millis(600)));
-    nodes.proxies[2].set(Mode::DelayRequests(Duration::from_millis(1200)));
+    nodes.proxies[1].set(Mode::DelayRequests(Duration::from_millis(1200)));
+    nodes.proxies[2].set(Mode::DelayRequests(Duration::from_millis(2400)));
     let deletions = || nodes.servers[2].redis.calls("del");
     let before = deletions();
     let mut force = nodes.through_proxies(&["release", "--command-timeout", "9s", "--force", KEY]).spawn();

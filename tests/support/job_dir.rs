@@ -39,8 +39,10 @@ impl JobDir {
     /// A copy of the program under test that every user can execute: the target directory may lie in root's home.
     pub(crate) fn world_executable_copy(&self) -> String {
         let copy = self.path().join("redlock-run");
-        fs::copy(super::run::PROGRAM, &copy).expect("a copy");
-        chmod(&copy, 0o755);
+        // If this process wrote the copy, a fork in another thread could keep it open, and executing it would fail.
+        let mut install = std::process::Command::new("install");
+        let status = install.args(["-m", "755", super::run::PROGRAM]).arg(&copy).status();
+        assert!(status.is_ok_and(|status| status.success()), "cannot copy the program");
         copy.display().to_string()
     }
 

@@ -21,7 +21,7 @@ const OLD: &str = "127.0.0.1";
 const NEW: &str = "127.0.0.2";
 
 /// The TTL of the daemon, which is short so that a test can outlast it.
-const DAEMON_TTL: Duration = Duration::from_secs(8);
+const DAEMON_TTL: Duration = Duration::from_secs(12);
 
 /// Logs its start in `NAME.starts`, and runs until the file `NAME.ends` exists. It finds an overlap without Redis.
 const JOB: &str = r#"#!/bin/sh
