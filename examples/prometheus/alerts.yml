@@ -90,7 +90,7 @@ groups:
         expr: max by (lock) (redlock_run_unreadable unless on (instance) instance:redlock_run_stale:age_seconds) == 1
         for: 10m
         annotations:
-          summary: "The state of {{ $labels.lock }} is unknown: finish the resharding that moves its hash slot"
+          summary: "The state of {{ $labels.lock }} is unknown: a resharding is unfinished, or its servers disagree"
 
       # A lock that ./crontab names has gauges even if Redis knows nothing of it, so it counts only if it is known.
       - alert: NoJobKnown
