@@ -286,8 +286,9 @@ fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
     }
     let (server, dir) = (Server::start_with(&["--maxclients", "4000"]), JobDir::new());
     let reader = "redlock-run -q -s -k job -c 'echo $$ >>started; exec sleep 600'; echo $? >>ended";
+    // Two cores cannot start the unoptimised program faster than this beside the renewals. Newcomers then fail to connect.
     let script =
-        format!(": >started; : >ended; for n in $(seq 1200); do ({reader}) & sleep 0.01; done; echo; wait");
+        format!(": >started; : >ended; for n in $(seq 1200); do ({reader}) & sleep 0.03; done; echo; wait");
     let mut readers =
         Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     let count = |file| dir.read(file).lines().count();
