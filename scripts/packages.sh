@@ -1,6 +1,21 @@
 # shellcheck shell=sh
 # Sourced by get-redis and get-cc: install a package with whatever package manager this machine has.
 
+# For how many seconds to wait for another apt, which often runs on a new machine.
+APT_PATIENCE=600
+
+# Runs apt-get update with $as_root. apt can wait for the lock of dpkg, but not for that of its lists.
+update_apt_lists() {
+    waited=0
+    # shellcheck disable=SC2086 # $as_root is a list of words.
+    until said=$($as_root env LC_ALL=C apt-get update -q 2>&1); do
+        case $said in *'Could not get lock'*) ;; *) break ;; esac
+        [ $((waited += 1)) -le $APT_PATIENCE ] || break
+        sleep 1
+    done
+    printf '%s\n' "$said"
+}
+
 # install_packages WHAT MANAGER=PACKAGES...
 #
 # Installs the PACKAGES (separated by spaces) listed for the first MANAGER found here. Quiet when
@@ -32,14 +47,15 @@ install_packages() {
             return 1
         fi
         echo "${0##*/}: $what is missing; installing it: $command" >&2
+        ! pgrep -x 'apt|apt-get|dpkg|unattended-upgr' >/dev/null 2>&1 || echo "${0##*/}: waiting for another apt to finish" >&2
         # Split on purpose: $as_root and $command are words made above.
         # shellcheck disable=SC2086
         if log=$(
             if [ "$manager" = apt-get ]; then
-                # env, since sudo does not pass the caller's variables on. A failed update may
+                # env, because sudo does not pass the caller's variables on. A failed update may
                 # still leave lists that are good enough, so the installation decides.
-                $as_root env DEBIAN_FRONTEND=noninteractive apt-get update -q
-                $as_root env DEBIAN_FRONTEND=noninteractive $command
+                update_apt_lists
+                $as_root env DEBIAN_FRONTEND=noninteractive $command -o DPkg::Lock::Timeout="$APT_PATIENCE"
             else
                 $as_root $command
             fi 2>&1 </dev/null

@@ -64,7 +64,7 @@ impl Round {
         SigSet::from(Signal::SIGCHLD).thread_block().expect("a signal mask");
         let rng = |stream: usize| Rng::new(settings.seed, stream as u64 | number << 8);
         let mut servers = Servers::start(plan.topology, &mut rng(0));
-        let dir = tempfile::Builder::new().prefix("redlock-chaos-").tempdir().expect("a temporary directory");
+        let dir = crate::support::scratch::dir();
         let has_failovers = plan.mix.has_outages() && !matches!(plan.topology, Topology::Nodes(_));
         let began = Moment::now();
         let end = began + if has_failovers { LENGTH_WITH_FAILOVERS } else { LENGTH };

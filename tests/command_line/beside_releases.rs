@@ -11,13 +11,13 @@ use super::keep_alive::KeptAlive;
 use crate::lock::waiters::{Waiters, all_succeed};
 use crate::support::jobs::{Gate, KEY, SLEEPS, holding, zone_at_three};
 use crate::support::past::pass;
-use crate::support::run::PROGRAM;
+use crate::support::scratch::program;
 use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Server, wait_until};
 
 #[test]
 fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
-    for old in releases("the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other") {
+    for old in releases() {
         let server = Server::start_on_port(&[]);
         let pages = ["README.md", "docs/redis.md", "docs/tls-and-acl.md"]
             .map(|page| old.page(page).unwrap_or_default())
@@ -29,7 +29,7 @@ fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
         server.redis.send(&rights.replace(" minimal ", " jobs ").split(' ').collect::<Vec<_>>());
         let url = server.tcp_url().replace("://", "://jobs:PASSWORD@");
         let run = |program: &Path, args: &[&str]| Run::of(program, args).env("REDLOCK_RUN_URL", &url);
-        let new: &Path = PROGRAM.as_ref();
+        let new: &Path = program().as_ref();
         for (program, options) in [(&*old.program, &[][..]), (new, &[]), (new, &["--shared"])] {
             let mut holder =
                 run(program, &[options, &["-k", KEY, "--", "sh", "-c", SLEEPS]].concat()).spawn();
@@ -49,7 +49,7 @@ fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
 
 #[test]
 fn readers_keep_an_old_run_out_and_wake_it_when_the_last_has_ended() {
-    for old in releases("readers_keep_an_old_run_out_and_wake_it_when_the_last_has_ended") {
+    for old in releases() {
         let server = Server::start();
         let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url());
         let readers = [holding(&server, &["-s"]), holding(&server, &["-s"])];
@@ -66,26 +66,26 @@ fn readers_keep_an_old_run_out_and_wake_it_when_the_last_has_ended() {
 }
 
 /// The releases that have `option`.
-fn with_option(option: &str, test: &str) -> Vec<Release> {
+fn with_option(option: &str) -> Vec<Release> {
     let has_it = |old: &Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains(option);
-    let all = releases(test);
+    let all = releases();
     assert!(all.is_empty() || all.iter().any(has_it));
     all.into_iter().filter(has_it).collect()
 }
 
 /// 1.1.0 and later releases, because 1.1.0 has added `--standby`.
-fn since_1_1_0(test: &str) -> Vec<Release> {
-    with_option("--standby", test)
+fn since_1_1_0() -> Vec<Release> {
+    with_option("--standby")
 }
 
 #[test]
 fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
-    for old in with_option("--schedule", "old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn") {
+    for old in with_option("--schedule") {
         let (server, zone, note) = (Server::start(), zone_at_three(), "𝄞".repeat(200));
         let run = |program: &Path, args: &[&str]| {
             Run::of(program, args).env("REDLOCK_RUN_URL", server.url()).env("TZ", &zone).finish()
         };
-        let (old, new): (&Path, &Path) = (&old.program, PROGRAM.as_ref());
+        let (old, new): (&Path, &Path) = (&old.program, program().as_ref());
         // The second line changes the ticks, and the third is so long that the record must leave it out.
         let lines = ["0 3 * * *", "0 3,15 * * *", &format!("{} 3 * * *", ["0"; 500].join(","))];
         for line in lines {
@@ -107,10 +107,7 @@ fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
 
 #[test]
 fn an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick() {
-    for old in with_option(
-        "--schedule",
-        "an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick",
-    ) {
+    for old in with_option("--schedule") {
         let server = Server::start();
         let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish();
         let line = |command| ["-q", "-k", KEY, "--schedule", "@yearly", "--splay", "1ms", command];
@@ -124,7 +121,7 @@ fn an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick()
 
 #[test]
 fn an_old_program_sees_an_ordinary_lock_where_a_daemon_has_a_standby() {
-    for old in releases("an_old_program_sees_an_ordinary_lock_where_a_daemon_has_a_standby") {
+    for old in releases() {
         let server = Server::start();
         let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url());
         let leader = holding(&server, &["--standby"]);
@@ -143,13 +140,16 @@ fn an_old_program_sees_an_ordinary_lock_where_a_daemon_has_a_standby() {
 
 #[test]
 fn an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it() {
-    for old in releases("an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it") {
+    for old in releases() {
         let server = Server::start();
         let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url());
         // The first release passes no tokens on.
         let passes_tokens = run(&["-k", "any", "--", "printenv", "REDLOCK_RUN_HELD"]).finish().any_output();
-        let nested =
-            if passes_tokens.code() == Some(0) { format!("{PROGRAM} -n -k child true") } else { ":".into() };
+        let nested = if passes_tokens.code() == Some(0) {
+            format!("{} -n -k child true", program())
+        } else {
+            ":".into()
+        };
         let gate = Gate::new(&server);
         let script = format!("echo $$; {}; {nested}", gate.wait());
         let mut parent = run(&["-k", "parent", "--", "sh", "-c", &script]).spawn();
@@ -167,7 +167,7 @@ fn an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it() {
 
 #[test]
 fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has_a_mark() {
-    let releases = releases("an_old_release_frees_a_slot_of_acquire_by_its_name");
+    let releases = releases();
     let has_pause =
         |old: &&Release| Run::of(&old.program, ["pause", "--help"]).finish().any_output().code() == Some(0);
     for old in releases.iter().filter(has_pause) {
@@ -190,8 +190,7 @@ fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has
 
 #[test]
 fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive() {
-    for old in since_1_1_0("status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive")
-    {
+    for old in since_1_1_0() {
         let server = Server::start();
         let run = |args: &[&str]| {
             Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).env("REDLOCK_RUN_TTL", "3s")
@@ -218,13 +217,13 @@ fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_al
 
 #[test]
 fn old_and_new_waiters_keep_their_order() {
-    for old in since_1_1_0("old_and_new_waiters_keep_their_order") {
+    for old in since_1_1_0() {
         let server = Server::start();
         let waiters = Waiters::on(&server);
         let holder = waiters.holding(&[]);
         // Each version hands the lock over to its own kind and to the other.
         let runs = ["old1", "new2", "new3", "old4", "old5", "new6", "old7", "new8"].map(|name| {
-            let program = if name.starts_with("old") { &*old.program } else { PROGRAM.as_ref() };
+            let program = if name.starts_with("old") { &*old.program } else { program().as_ref() };
             let job = format!("printf '{name} ' >>served; sleep 0.2");
             waiters.enter(waiters.command_of(program, &["-q", "-k", KEY, "--", "sh", "-c", &job]))
         });
@@ -235,7 +234,7 @@ fn old_and_new_waiters_keep_their_order() {
 
 #[test]
 fn a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out() {
-    for old in since_1_1_0("a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out") {
+    for old in since_1_1_0() {
         let server = Server::start();
         let waiters = Waiters::on(&server);
         let run = |args: &[&str]| waiters.command_of(&old.program, args);

@@ -114,16 +114,15 @@ fn a_writable_replica_fails() {
 /// Before 6.2.7, the setting has no effect inside scripts.
 #[test]
 fn check_warns_that_redis_6_2_6_ignores_min_replicas_to_write() {
-    let test = "check_warns_that_redis_6_2_6_ignores_min_replicas_to_write";
     let text = "Redis 6.2.6 ignores min-replicas-to-write inside scripts";
-    let Some(old) = downloads::server(test, "redis-6.2") else { return };
+    let Some(old) = downloads::server("redis-6.2") else { return };
     let settings = ["--appendonly", "yes", "--min-replicas-to-write", "1"];
     check(&Server::start_program(&old, &settings), &[])
         .stdout_contains(text)
         .stdout_contains("hint: upgrade to 6.2.7 or later")
         .expect_status(1);
     // A newer server obeys the setting and refuses the lock.
-    let Some(new) = downloads::server(test, "redis-8.8") else { return };
+    let Some(new) = downloads::server("redis-8.8") else { return };
     let outcome = check(&Server::start_program(&new, &settings), &[]);
     outcome.check(!outcome.stdout_text().contains("min-replicas-to-write inside"), "no such warning");
     outcome.any_output().expect_status(69);
@@ -131,7 +130,7 @@ fn check_warns_that_redis_6_2_6_ignores_min_replicas_to_write() {
 
 #[test]
 fn a_cluster_master_without_a_replica_is_reported() {
-    if !has("a_cluster_master_without_a_replica_is_reported", "name its cluster port") {
+    if !has("name its cluster port") {
         return;
     }
     let check = |replicas: usize| {
@@ -150,7 +149,7 @@ fn a_cluster_master_without_a_replica_is_reported() {
 
 #[test]
 fn several_addresses_of_a_cluster_are_one_node() {
-    if !has("several_addresses_of_a_cluster_are_one_node", "name its cluster port") {
+    if !has("name its cluster port") {
         return;
     }
     let cluster = Cluster::start(0);
@@ -172,8 +171,7 @@ fn a_master_with_one_replica_is_fine() {
 /// Each host uses the first address that answers, so hosts may lock on different servers.
 #[test]
 fn a_host_name_that_resolves_to_two_servers_fails() {
-    let test = "a_host_name_that_resolves_to_two_servers_fails";
-    dns::with_hosts(test, "127.0.0.1 redis.test\n127.0.0.2 redis.test\n", || {
+    dns::with_hosts("127.0.0.1 redis.test\n127.0.0.2 redis.test\n", || {
         let first = Server::start_on_port(&["--appendonly", "yes"]);
         let url = first.tcp_url().replace("127.0.0.1", "redis.test");
         let check = || Run::without_url(["check", "--url", &url]).finish();
@@ -238,7 +236,7 @@ fn another_version_in_the_path_is_reported_with_a_note_on_cron() {
 
 #[test]
 fn a_cluster_user_who_cannot_wait_for_replicas_is_warned() {
-    if !has("a_cluster_user_who_cannot_wait_for_replicas_is_warned", "name its cluster port") {
+    if !has("name its cluster port") {
         return;
     }
     let cluster = Cluster::start(0);

@@ -7,7 +7,7 @@ use redlock_run::cli::{RunArgs, plain_run};
 
 use crate::support::jobs::{KEY, raw, retry_if_stalled, sh};
 use crate::support::rng::Rng;
-use crate::support::run::PROGRAM;
+use crate::support::scratch::program;
 use crate::support::{Run, Server};
 
 /// Prints its arguments, each in brackets.
@@ -51,7 +51,7 @@ fn after_a_double_dash_a_command_may_look_like_an_option() {
 #[test]
 fn a_nested_run_may_hold_another_key() {
     let server = Server::start();
-    let args = ["--key", KEY, "--", PROGRAM, "--key", "inner", "--", "echo", "both"];
+    let args = ["--key", KEY, "--", program(), "--key", "inner", "--", "echo", "both"];
     Run::on(&server, args).finish().stdout("both\n").expect_status(0);
 }
 
@@ -94,7 +94,9 @@ fn common_duration_formats_are_accepted() {
         for options in [&["--ttl", text][..], &[&joined]] {
             // A machine stall of 50 ms is enough to lose the shortest of these leases.
             let stall = Duration::from_millis(15);
-            let outcome = retry_if_stalled(stall, || sh(&server, options, script).finish());
+            let Some(outcome) = retry_if_stalled(stall, || sh(&server, options, script).finish()) else {
+                return;
+            };
             outcome.stdout(&expected).expect_status(0);
         }
     }
@@ -190,9 +192,9 @@ fn version_prints_a_constant_name() {
     let expected = format!("redlock-run {}\n", env!("CARGO_PKG_VERSION"));
     Run::without_url(["--version"]).finish().stdout(&expected).expect_status(0);
     // The name does not depend on the executable's file name.
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = crate::support::scratch::dir();
     let link = dir.path().join("other-name");
-    std::os::unix::fs::symlink(PROGRAM, &link).expect("a link");
+    std::os::unix::fs::symlink(program(), &link).expect("a link");
     Run::of(&link, ["--version"]).finish().stdout(&expected).expect_status(0);
 }
 

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal::SIGKILL;
 use serde_json::Value;
 
-use crate::support::jobs::{Gate, KEY, holding, sh, write_executable, zone_at_three};
+use crate::support::jobs::{
+    Gate, KEY, WOKEN_WITHIN, await_new_wait, holding, sh, write_executable, zone_at_three,
+};
 use crate::support::rng::Rng;
-use crate::support::run::PROGRAM;
+use crate::support::scratch::program;
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Outcome, Run, Server, in_parallel, trials, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, in_parallel, stalls, trials, wait_until};
 
 const PASSWORD: &str = "secret";
 
@@ -30,10 +32,10 @@ impl Release {
     }
 }
 
-/// All releases. Outside `make compat`, reports `test` as skipped and returns none.
-pub(super) fn releases(test: &str) -> Vec<Release> {
+/// All releases. Outside `make compat`, reports the test as skipped and returns none.
+pub(super) fn releases() -> Vec<Release> {
     let Some(dir) = std::env::var_os("REDLOCK_RELEASES") else {
-        crate::support::skip(test, "only `make compat` builds the releases");
+        crate::support::skip("only `make compat` builds the releases");
         return Vec::new();
     };
     let dirs = fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("a release").path());
@@ -87,7 +89,7 @@ impl Installation {
 /// Asserts that each command line has the same result with the release and with the current program.
 #[track_caller]
 fn assert_same_behaviour(old: &Release, lines: impl IntoIterator<Item = String>) {
-    let (before, now) = (Installation::new(&old.program), Installation::new(PROGRAM.as_ref()));
+    let (before, now) = (Installation::new(&old.program), Installation::new(program().as_ref()));
     let (mut differences, mut count) = (String::new(), 0);
     for line in lines {
         let (expected, found) = (before.run_fresh(&line), now.run_fresh(&line));
@@ -103,7 +105,7 @@ fn assert_same_behaviour(old: &Release, lines: impl IntoIterator<Item = String>)
 /// Runs the examples from each release's README and `--help`, adapted to the test's Redis and files.
 #[test]
 fn the_documented_commands_of_each_release_still_work() {
-    for old in releases("the_documented_commands_of_each_release_still_work") {
+    for old in releases() {
         let help = Installation::new(&old.program).run("redlock-run --help").stdout_text();
         let blocks = old.readme.split("```").skip(1).step_by(2).flat_map(str::lines);
         let examples = help.lines().filter(|line| line.starts_with("  redlock-run "));
@@ -154,7 +156,7 @@ fn every_option_of_each_release_still_works() {
     let verbs =
         ["--key job OPTION -- true", "status OPTION job", "check OPTION job", "release --force OPTION job"];
     let acquire = ["acquire --ttl 5s OPTION job", "completions OPTION bash", "man OPTION"];
-    for old in releases("every_option_of_each_release_still_works") {
+    for old in releases() {
         let installed = Installation::new(&old.program);
         let lines = verbs.iter().chain(&acquire).flat_map(|line| {
             let (verb, _) = line.split_once(' ').expect("several words");
@@ -191,9 +193,8 @@ fn shape(json: &Value, path: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
-    let test = "old_and_new_programs_read_each_others_locks_and_keep_the_job_variables";
-    for old in releases(test) {
-        let installed = Installation::new(PROGRAM.as_ref());
+    for old in releases() {
+        let installed = Installation::new(program().as_ref());
         // Runs `writer` twice. Returns the shape of `reader`'s status during the second run, and the names of that
         // job's variables.
         let observe = |writer: &Path, reader: &Path| {
@@ -210,9 +211,9 @@ fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
         };
         let (expected, variables) = observe(&old.program, &old.program);
         for (writer, reader) in [
-            (PROGRAM, &*old.program),
-            (PROGRAM, PROGRAM.as_ref()),
-            (&*old.program.display().to_string(), PROGRAM.as_ref()),
+            (program(), &*old.program),
+            (program(), program().as_ref()),
+            (&*old.program.display().to_string(), program().as_ref()),
         ] {
             let (found, given) = observe(writer.as_ref(), reader);
             let missing: Vec<_> =
@@ -230,9 +231,9 @@ fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
 /// Skips 4078385, which has neither `--once-per` nor a compatible `REDLOCK_RUN_HELD`.
 #[test]
 fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
-    for old in releases("old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested") {
-        let (old, new) = (old.program.display().to_string(), PROGRAM);
-        let installed = Installation::new(PROGRAM.as_ref());
+    for old in releases() {
+        let (old, new) = (old.program.display().to_string(), program());
+        let installed = Installation::new(program().as_ref());
         if !installed.run(&format!("{old} --help")).stdout_text().contains("--once-per") {
             continue;
         }
@@ -268,9 +269,9 @@ const WORK: &str = "exec 9>>working; flock -n 9 || echo overlap >>overlaps
 
 #[test]
 fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
-    let releases = releases("old_and_new_programs_exclude_each_other_although_some_are_killed");
+    let releases = releases();
     let (server, job_dir) = (Server::start(), JobDir::new());
-    let programs: Vec<&Path> = releases.iter().map(|old| &*old.program).chain([PROGRAM.as_ref()]).collect();
+    let programs: Vec<&Path> = releases.iter().map(|old| &*old.program).chain([program().as_ref()]).collect();
     if programs.len() == 1 {
         return;
     }
@@ -296,9 +297,10 @@ fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
 
 #[test]
 fn old_and_new_programs_wake_each_other() {
-    for old in releases("old_and_new_programs_wake_each_other") {
-        for (holder, waiter) in [(&*old.program, PROGRAM.as_ref()), (PROGRAM.as_ref(), &*old.program)] {
-            let wakes = || {
+    for old in releases() {
+        for (holder, waiter) in [(&*old.program, program().as_ref()), (program().as_ref(), &*old.program)] {
+            let what = format!("the hand-over from {} to {}", holder.display(), waiter.display());
+            stalls::assert_once_within(&what, WOKEN_WITHIN, || {
                 let server = Server::start();
                 let gate = Gate::new(&server);
                 let run = |program: &Path, script: &str| {
@@ -308,23 +310,18 @@ fn old_and_new_programs_wake_each_other() {
                 let mut holder = run(holder, &format!("echo $$; {}", gate.wait()));
                 holder.job();
                 let mut waiter = run(waiter, "true");
-                // Without a wake-up, every BLPOP after the first blocks for at least 750 ms.
-                let waits = || server.redis.calls("blpop") > 1 && server.waiters() > 0;
-                wait_until("the waiter is in its second BLPOP", SOON, waits);
-                let released = Instant::now();
+                let began = await_new_wait(std::slice::from_ref(&server));
                 gate.open();
                 waiter.finish().expect_status(0);
-                released.elapsed() < Duration::from_millis(500)
-            };
-            // Up to five tries, since a busy machine can delay any one of them.
-            assert!((0..5).any(|_| wakes()), "{} does not wake {}", holder.display(), waiter.display());
+                began
+            });
         }
     }
 }
 
 #[test]
 fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
-    let releases = releases("an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure");
+    let releases = releases();
     let knows_stop =
         |old: &&Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains("stop KEY");
     assert!(releases.is_empty() || releases.iter().any(|old| knows_stop(&old)));
@@ -335,12 +332,12 @@ fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
         let mut holder =
             run(&old.program, &["--key", KEY, "--ttl", "2s", "--kill-after", "0", "-c", script]).spawn();
         holder.job();
-        let stop = run(PROGRAM.as_ref(), &["stop", "--force", "--wait", "1500ms", KEY]).finish();
+        let stop = run(program().as_ref(), &["stop", "--force", "--wait", "1500ms", KEY]).finish();
         stop.stderr_contains("takes --force for a plain stop").expect_status(75);
         holder.wait_for_stdout("TERM\n");
         let script = "trap 'exit 0' TERM; sleep 600 & wait";
         let timed_out =
-            run(PROGRAM.as_ref(), &["--key", "slow", "--time-limit", "200ms", "-c", script]).finish();
+            run(program().as_ref(), &["--key", "slow", "--time-limit", "200ms", "-c", script]).finish();
         timed_out.any_output().expect_status(124);
         run(&old.program, &["status", "--failed", "slow"])
             .finish()
@@ -352,7 +349,7 @@ fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
 
 #[test]
 fn old_programs_keep_a_run_without_an_end_and_take_no_time_limit_for_a_success() {
-    for release in releases("old_programs_keep_a_run_without_an_end") {
+    for release in releases() {
         let server = Server::start();
         let old =
             |args: &[&str]| Run::of(&release.program, args).env("REDLOCK_RUN_URL", server.url()).finish();

@@ -10,8 +10,8 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Server, tools, wait_until};
 
 /// A shell with the completion that `redlock-run completions SHELL` prints.
-fn shell(test: &str, name: &str, dir: &JobDir) -> Option<Pty> {
-    tools::find(test, name)?;
+fn shell(name: &str, dir: &JobDir) -> Option<Pty> {
+    tools::find(name)?;
     let (args, set_up): (&[&str], _) = match name {
         "bash" => (&["--norc", "--noprofile", "-i"], "source <(redlock-run completions bash)"),
         "zsh" => {
@@ -64,10 +64,9 @@ const LINES: [(&str, &str); 10] = [
 
 #[test]
 fn tab_completes_options_values_verbs_and_the_command() {
-    let test = "tab_completes_options_values_verbs_and_the_command";
     for name in ["bash", "zsh", "fish"] {
         let dir = dir();
-        let Some(mut pty) = shell(test, name, &dir) else { continue };
+        let Some(mut pty) = shell(name, &dir) else { continue };
         for (typed, completed) in LINES {
             // Input sent before the prompt bypasses the line editor.
             pty.read_until(PROMPT);
@@ -84,14 +83,13 @@ fn tab_completes_options_values_verbs_and_the_command() {
 
 #[test]
 fn tab_completes_lock_names() {
-    let test = "tab_completes_lock_names";
     let server = Server::start();
     for key in ["nightly", "db:vacuum:1", "$(touch$IFS$9here)", "two words"] {
         Run::on(&server, ["--key", key, "--", "true"]).finish().expect_status(0);
     }
     for name in ["bash", "zsh", "fish"] {
         let dir = dir();
-        let Some(mut pty) = shell(test, name, &dir) else { continue };
+        let Some(mut pty) = shell(name, &dir) else { continue };
         pty.write(&format!("export REDLOCK_RUN_URL={}; echo na''med\n", server.url()));
         pty.read_until("named");
         for (typed, rest) in [
@@ -149,7 +147,7 @@ fn assert_completions(answers: &str) {
 /// Calls `TabExpansion2` directly, because PowerShell's line editor needs a terminal that answers queries.
 #[test]
 fn powershell_gets_the_same_completions() {
-    if tools::find("powershell_gets_the_same_completions", "pwsh").is_none() {
+    if tools::find("pwsh").is_none() {
         return;
     }
     let dir = dir();
@@ -166,7 +164,7 @@ fn powershell_gets_the_same_completions() {
 /// Calls the completer directly, because Elvish redraws the typed line in fragments.
 #[test]
 fn elvish_gets_the_same_completions() {
-    if tools::find("elvish_gets_the_same_completions", "elvish").is_none() {
+    if tools::find("elvish").is_none() {
         return;
     }
     let dir = dir();

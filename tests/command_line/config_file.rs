@@ -90,7 +90,7 @@ fn the_files_password_is_only_for_the_files_address() {
 /// Runs in a mount namespace with a private `/etc`.
 #[test]
 fn the_default_settings_file_is_in_etc() {
-    if !container::possible("the_default_settings_file_is_in_etc") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();

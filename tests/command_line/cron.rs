@@ -32,15 +32,14 @@ exec "$2" -f
 
 #[test]
 fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
-    let test = "the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail";
-    if !tools::root(test) || !container::possible(test) {
+    if !tools::root() || !container::possible() {
         return;
     }
-    let Some(cron) = downloads::cron(test) else { return };
+    let Some(cron) = downloads::cron() else { return };
     let server = Server::start_on_port(&[]);
     let job_dir = JobDir::new();
     chmod(job_dir.path(), 0o777);
-    let (program, dir) = (job_dir.world_executable_copy(), job_dir.path().display());
+    let (program, dir) = (crate::support::scratch::program(), job_dir.path().display());
     write_executable(&job_dir.path().join("report"), &format!("#!/bin/sh\necho ran >>{dir}/runs\n"), 0o755);
     write_executable(&job_dir.path().join("sendmail"), &format!("#!/bin/sh\ncat >>{dir}/mails\n"), 0o755);
     let settings = format!("REDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\n", server.tcp_url());
@@ -71,17 +70,16 @@ fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
 #[test]
 fn three_hosts_complete_one_run_a_tick_though_one_is_old_and_one_dies_under_its_job() {
     const MINUTES: usize = 10;
-    let test = "three_hosts_complete_one_run_a_tick";
     let Some(release) = std::env::var_os("REDLOCK_CRON_OLD") else {
-        return crate::support::skip(test, "it takes ten minutes: see tests/command_line/cron.rs");
+        return crate::support::skip("it takes ten minutes: see tests/command_line/cron.rs");
     };
-    if !tools::root(test) || !container::possible(test) {
+    if !tools::root() || !container::possible() {
         return;
     }
-    let Some(cron) = downloads::cron(test) else { return };
+    let Some(cron) = downloads::cron() else { return };
     let (server, job_dir) = (Server::start_on_port(&[]), JobDir::new());
     chmod(job_dir.path(), 0o777);
-    let (program, dir) = (job_dir.world_executable_copy(), job_dir.path().display());
+    let (program, dir) = (crate::support::scratch::program(), job_dir.path().display());
     fs::copy(release, job_dir.path().join("release")).expect("the release");
     let log = |what: &str| format!("echo {what} $(uname -n) $minute >>{dir}/log");
     let report =

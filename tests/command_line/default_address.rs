@@ -5,7 +5,6 @@ use std::path::Path;
 
 use crate::support::jobs::{Gate, KEY, SLEEPS, write_executable};
 use crate::support::pty::Pty;
-use crate::support::run::PROGRAM;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, host, tools, wait_until};
 
@@ -19,7 +18,7 @@ fn local_redis() -> Server {
 
 #[test]
 fn a_run_warns_when_it_falls_back_to_the_default_address() {
-    if !host::possible("a_run_warns_when_it_falls_back_to_the_default_address") {
+    if !host::possible() {
         return;
     }
     host::on_another_host(|| {
@@ -43,7 +42,7 @@ fn a_run_warns_when_it_falls_back_to_the_default_address() {
 
 #[test]
 fn acquire_status_and_release_warn_too() {
-    if !host::possible("acquire_status_and_release_warn_too") {
+    if !host::possible() {
         return;
     }
     host::on_another_host(|| {
@@ -60,7 +59,7 @@ fn acquire_status_and_release_warn_too() {
 /// sudo may have dropped the caller's `REDLOCK_RUN_URL`. The run would then lock on the wrong server.
 #[test]
 fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
-    if !host::possible("under_sudo_or_su_the_default_address_is_refused_with_a_hint") {
+    if !host::possible() {
         return;
     }
     host::on_another_host(|| {
@@ -80,10 +79,10 @@ fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
         let ran = |run: Run| run.finish().stdout("ran\n").expect_status(0);
         ran(run(&["--url", "127.0.0.1"]).env("SUDO_USER", "somebody"));
         ran(run(&[]).env("REDIS_URL", redis.url()).env("SUDO_USER", "somebody"));
-        if !tools::root("the su cases of the default address") {
+        if !tools::root() {
             return;
         }
-        let line = format!("REDLOCK_RUN_CONFIG=/dev/null {PROGRAM} --key {KEY} -- echo ran");
+        let line = format!("REDLOCK_RUN_CONFIG=/dev/null redlock-run --key {KEY} -- echo ran");
         let su = |login: &[&str]| Run::of("su", [login, &["root", "-c", &line]].concat());
         refused(su(&["-"]).env("REDLOCK_RUN_URL", redis.url()), "su --whitelist-environment=REDLOCK_RUN_URL");
         // Without `-`, su keeps the environment.
@@ -135,7 +134,7 @@ fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
 
 #[test]
 fn two_hosts_with_a_local_redis_each_both_run_the_job_and_warn() {
-    if !host::possible("two_hosts_with_a_local_redis_each_both_run_the_job_and_warn") {
+    if !host::possible() {
         return;
     }
     let (runs, jobs) = on_two_hosts("");
@@ -147,7 +146,7 @@ fn two_hosts_with_a_local_redis_each_both_run_the_job_and_warn() {
 
 #[test]
 fn two_hosts_with_the_same_settings_file_run_the_job_once_silently() {
-    if !host::possible("two_hosts_with_the_same_settings_file_run_the_job_once_silently") {
+    if !host::possible() {
         return;
     }
     let (runs, jobs) = on_two_hosts("REDLOCK_RUN_URL=SHARED\n");
@@ -160,7 +159,7 @@ fn two_hosts_with_the_same_settings_file_run_the_job_once_silently() {
 /// A CI service puts an empty text in the place of a secret that is missing.
 #[test]
 fn the_warning_and_the_error_say_that_the_variable_is_empty() {
-    if !host::possible("the_warning_and_the_error_say_that_the_variable_is_empty") {
+    if !host::possible() {
         return;
     }
     host::on_another_host(|| {

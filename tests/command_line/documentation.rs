@@ -164,7 +164,7 @@ impl Reader {
 
 #[test]
 fn every_command_works_when_pasted() {
-    if tools::find("every_command_works_when_pasted", "redis-cli").is_none() {
+    if tools::find("redis-cli").is_none() {
         return;
     }
     let procedures: Vec<Block> =
@@ -219,14 +219,14 @@ fn check_workflow_excerpt(lines: &str) {
 }
 
 fn check_python_block(reader: &Reader, lines: &str) {
-    if tools::find("a block of Python", "python3").is_some() {
+    if tools::find("python3").is_some() {
         reader.dir.script("block.py", lines);
         reader.run("python3 block.py").stdout("working under the lock\n").expect_status(0);
     }
 }
 
 fn check_shell_block(reader: &Reader, lines: &str) {
-    if lines.contains("pgrep") && tools::find("a block with pgrep", "pgrep").is_none() {
+    if lines.contains("pgrep") && tools::find("pgrep").is_none() {
         return;
     }
     if lines.contains("$(cat reboot-token)") {

@@ -39,7 +39,7 @@ fn a_list_or_a_sentinel_url_is_answered_with_the_corrected_options() {
 
 #[test]
 fn a_parameter_is_accepted_if_it_asks_for_what_is_done_anyway() {
-    let Some(files) = Certificates::make("a_parameter_is_accepted_if_it_asks_for_what_is_done_anyway") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let ((_tls_server, secure), server) = (files.server("ecdsa", &[]), Server::start_on_port(&[]));
@@ -71,7 +71,7 @@ fn a_parameter_is_accepted_if_it_asks_for_what_is_done_anyway() {
 
 #[test]
 fn pem_files_may_be_indented_or_joined() {
-    let Some(files) = Certificates::make("pem_files_may_be_indented_or_joined") else { return };
+    let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &["--tls-auth-clients", "yes"]);
     let read = |name| fs::read_to_string(files.file(name)).expect("a file");
     let (authority, cert, key) = (files.file("saved-ca"), files.file("saved-cert"), files.file("saved-key"));
@@ -87,7 +87,7 @@ fn pem_files_may_be_indented_or_joined() {
 
 #[test]
 fn an_encrypted_private_key_is_called_encrypted() {
-    let Some(files) = Certificates::make("an_encrypted_private_key_is_called_encrypted") else { return };
+    let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &[]);
     let [authority, cert, plain, key] =
         ["ca.crt", "ecdsa.crt", "ecdsa.key", "encrypted"].map(|name| files.file(name));
@@ -106,15 +106,14 @@ fn an_encrypted_private_key_is_called_encrypted() {
 
 #[test]
 fn a_client_certificate_of_version_1_is_named_as_the_cause() {
-    const TEST: &str = "a_client_certificate_of_version_1_is_named_as_the_cause";
-    let Some(files) = Certificates::make(TEST) else { return };
+    let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &[]);
     let [authority, request, key, cert] =
         ["ca.crt", "ecdsa.csr", "ecdsa.key", "v1.crt"].map(|name| files.file(name));
     let sign = ["x509", "-req", "-in", &request, "-signkey", &key, "-text", "-out", &cert];
     Run::of("openssl", sign).finish().any_output().expect_status(0);
     if !std::fs::read_to_string(&cert).expect("a certificate").contains("Version: 1 ") {
-        return crate::support::skip(TEST, "this openssl writes no certificates of version 1");
+        return crate::support::skip("this openssl writes no certificates of version 1");
     }
     let options = ["--url", &url, "--cacert", &authority, "--cert", &cert, "--cert-key", &key];
     let outcome = sh(&server, &options, "echo ran").finish();

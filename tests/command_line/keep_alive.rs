@@ -156,7 +156,7 @@ fn the_option_is_refused_where_it_cannot_work() {
         .finish()
         .stderr_contains("several locks")
         .expect_status(78);
-    if container::possible("the_option_is_refused_where_it_cannot_work") {
+    if container::possible() {
         let as_init = container::init(&server, &ACQUIRE.split(' ').collect::<Vec<_>>()).finish();
         as_init.stderr_contains("first process of a container").expect_status(78);
     }

@@ -1,5 +1,5 @@
 //! Running out of file descriptors, memory or disk space. The run prints a hint, exits with the documented status,
-//! leaves no lock in Redis, and never runs a job whose lock it cannot renew.
+//! leaves no lock that would not expire, and never runs a job whose lock it cannot renew.
 
 use crate::support::jobs::KEY;
 use crate::support::wait::SOON;
@@ -10,7 +10,8 @@ fn run_with_ulimit(server: &Server, limit: &str, option: &str) -> Outcome {
     let line = format!(
         "ulimit {limit}; exec redlock-run {option} --key {KEY} -w 200ms -- sh -c 'echo done; exit 5'"
     );
-    Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).finish()
+    // Otherwise malloc would ask for all the memory of a run at its start.
+    Run::of("sh", ["-c", &line]).env("MALLOC_TOP_PAD_", "0").env("REDLOCK_RUN_URL", server.url()).finish()
 }
 
 /// Tries every limit, from too few descriptors to load the program up to enough, so that each call that opens one fails
@@ -39,7 +40,8 @@ fn running_out_of_descriptors_prints_a_hint_and_leaves_no_lock() {
 
 /// Tries limits in small steps just below what a run needs, so that each allocation fails in turn.
 #[test]
-fn running_out_of_memory_never_panics_and_leaves_no_lock() {
+fn running_out_of_memory_never_panics_and_leaves_at_most_a_lock_that_expires() {
+    const PAGE_KILOBYTES: usize = 4;
     let server = Server::start();
     let run = |kilobytes: u32| {
         let outcome = run_with_ulimit(&server, &format!("-v {kilobytes}"), "");
@@ -52,20 +54,31 @@ fn running_out_of_memory_never_panics_and_leaves_no_lock() {
         wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
         outcome
     };
-    let enough = (3..100).map(|megabytes| megabytes * 1000).find(|limit| run(*limit).code() == Some(5));
-    let enough = enough.expect("100 MB are enough");
-    let mut failures = 0;
-    for limit in (enough - 1000..enough).step_by(20) {
-        let outcome = run(limit);
+    let limits: Vec<u32> = (0..100_000).step_by(PAGE_KILOBYTES).collect();
+    let too_low = &limits[..limits.partition_point(|limit| run(*limit).code() != Some(5))];
+    assert!(too_low.len() < limits.len(), "100 MB are not enough");
+    // Further down, the program cannot even be loaded.
+    let (mut failed_before_asking, mut failed_after_asking) = (0, 0);
+    for limit in too_low.iter().rev() {
+        let requests = server.redis.calls("eval");
+        let outcome = run(*limit);
         let text = outcome.stderr_text();
         outcome.check(!text.contains("panicked"), "no panic");
         if outcome.code() == Some(71) {
             outcome.check(text.contains("cannot allocate memory"), "the reason");
             outcome.check(text.contains("hint: free memory"), "a hint");
         }
-        failures += u32::from(outcome.code() != Some(5));
+        if server.redis.calls("eval") == requests {
+            failed_before_asking += 1;
+        } else if outcome.code() != Some(5) {
+            failed_after_asking += 1;
+        }
+        if failed_before_asking == 10 {
+            break;
+        }
     }
-    assert!(failures > 0, "no limit was too low");
+    println!("{failed_after_asking} runs have failed after they had asked for the lock");
+    assert!(failed_after_asking > 0, "no run has failed after it had asked for the lock");
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn the_examples_come_early_and_no_stretch_lacks_a_heading() {
 
 #[test]
 fn groff_formats_the_page_without_a_warning() {
-    let Some(groff) = tools::find("groff_formats_the_page_without_a_warning", "groff") else { return };
+    let Some(groff) = tools::find("groff") else { return };
     let run = Run::of(groff, ["-man", "-Tutf8", "-ww", "-z"]).stdin_bytes(page().as_bytes());
     run.finish().expect_status(0);
 }

@@ -82,7 +82,7 @@ fn with_verbose_a_wait_says_once_who_holds_the_lock() {
 fn with_verbose_a_waiter_reports_each_new_holder() {
     let server = Server::start();
     let value = |holder: &str| {
-        format!(r#"{{"token":"x","holder":"{holder}","pid":7,"program":"p","since":"2026-11-30T07:02:11Z"}}"#)
+        format!(r#"{{"token":"x","holder":"{holder}","pid":7,"program":"p","since":"2020-11-30T07:02:11Z"}}"#)
     };
     server.redis.send(&["SET", KEY, &value("one@a")]);
     let mut waiter = sh(&server, &["-v"], "echo ran").spawn();
@@ -98,7 +98,7 @@ fn the_locks_value_is_escaped_and_truncated_in_messages() {
     let server = Server::start();
     let values = [
         "\u{1b}]0;title\u{7}\u{1b}[31mred\r\nredlock-run: forged line".to_string(),
-        r#"{"token":"x","holder":"\u001b[31m\u202eevil\n","pid":1,"program":"\u0007","since":"2026-11-30T07:02:11Z"}"#.to_string(),
+        r#"{"token":"x","holder":"\u001b[31m\u202eevil\n","pid":1,"program":"\u0007","since":"2020-11-30T07:02:11Z"}"#.to_string(),
         format!("{}\u{9b}31m", "long".repeat(1000)),
     ];
     for value in values {

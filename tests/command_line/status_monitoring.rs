@@ -109,7 +109,7 @@ fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
     // Backdate the last run, so that only the tick record decides whether the job is overdue.
     let last = server.redis.get("job:last").expect("a record");
     let mut last: Value = serde_json::from_str(&last).expect("JSON");
-    last["since"] = "2026-12-01T03:00:00.000Z".into();
+    last["since"] = "2020-12-01T03:00:00.000Z".into();
     server.redis.send(&["SET", "job:last", &last.to_string()]);
     overdue(&[]).expect_status(0);
     pass(&server, 74);
@@ -129,7 +129,7 @@ fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
     // The members keep their order, or the value would be that of another tool.
     let value = server.redis.get(KEY).expect("held");
     let since = value.parse::<Value>().expect("JSON")["since"].as_str().expect("a time").to_owned();
-    server.redis.send(&["SET", KEY, &value.replace(&since, "2026-12-01T03:00:00.000Z"), "KEEPTTL"]);
+    server.redis.send(&["SET", KEY, &value.replace(&since, "2020-12-01T03:00:00.000Z"), "KEEPTTL"]);
     overdue(&[]).stdout_contains("; running for ").expect_status(1);
     server.redis.send(&["SET", KEY, &value, "KEEPTTL"]);
     run.signal(SIGTERM);
@@ -194,7 +194,7 @@ fn metrics_are_valid_prometheus_text_for_any_key() {
     for line in ["held{lock=\"job\"} 1", "held{lock=\"bad\"} 0", "last_run_exit_status{lock=\"bad\"} 139"] {
         assert!(text.lines().any(|found| found == format!("redlock_run_{line}")), "{line}:\n{text}");
     }
-    if let Some(promtool) = tools::find("metrics_are_valid_prometheus_text_for_any_key", "promtool") {
+    if let Some(promtool) = tools::find("promtool") {
         let file = server.dir().join("metrics");
         fs::write(&file, &text).expect("a file");
         let mut check = Command::new(promtool);

@@ -45,7 +45,7 @@ fn with_full_stderr(server: &Server, options: &[&str], script: &str) -> (Running
     fcntl(&writer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).expect("a pipe");
     while writer.write(&[b'x'; 4096]).is_ok() {}
     fcntl(&writer, FcntlArg::F_SETFL(OFlag::empty())).expect("a pipe");
-    let empty_file = tempfile::tempfile().expect("a file");
+    let empty_file = crate::support::scratch::file();
     let run = sh(server, options, script);
     (run.spawn_with_stderr(Stdio::from(writer), empty_file), reader)
 }

@@ -22,7 +22,7 @@ fn a_long_wait_is_reported_once_where_stderr_is_a_log() {
         (shell(&as_cron), 0),
         (shell(WAITS), 0),
     ];
-    if container::possible("a_long_wait_is_reported_once_where_stderr_is_a_log") {
+    if container::possible() {
         let init = |line: &str| container::init(&server, &["sh", "-c", line]);
         runs.extend([
             (init(&format!("exec {WAITS}")), 1),

@@ -101,7 +101,10 @@ fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
     });
     master.send(&["ACL", "SETUSER", "default", "+psync"]);
     all_succeed(runs);
-    assert!(waiters.served() == "1 2 3" || has_stalled(), "served {}", waiters.served());
+    if waiters.served() != "1 2 3" {
+        assert!(has_stalled(), "served {}", waiters.served());
+        crate::support::skip(stalls::TOO_SLOW);
+    }
 }
 
 /// A former master that is cut off would not know of a pause that the new master has.

@@ -62,21 +62,21 @@ impl Nesting {
 
 #[test]
 fn jobs_do_not_overlap_when_a_nested_run_has_a_longer_ttl_with_sentinel() {
-    if network::possible("a test") {
+    if network::possible() {
         in_parallel(trials(1), |trial| Nesting::Longer.with_sentinel(trial));
     }
 }
 
 #[test]
 fn jobs_do_not_overlap_when_a_refused_nested_run_has_raised_the_ttl_in_a_cluster() {
-    if network::possible("a test") {
+    if network::possible() {
         in_parallel(trials(1), |trial| Nesting::Refused.in_a_cluster(trial));
     }
 }
 
 #[test]
 fn slow_jobs_do_not_overlap_with_any_nesting_in_three_partitions_each() {
-    if !slow_tests_are_wanted() || !network::possible("a test") {
+    if !slow_tests_are_wanted() || !network::possible() {
         return;
     }
     for nesting in [Nesting::Longer, Nesting::Six, Nesting::Refused] {

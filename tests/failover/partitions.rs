@@ -176,7 +176,7 @@ pub(super) fn start_cluster(network: &Network) -> Cluster {
 
 #[test]
 fn jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master() {
-    if !network::possible("jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master") {
+    if !network::possible() {
         return;
     }
     in_parallel(trials(1), |trial| {
@@ -188,7 +188,7 @@ fn jobs_do_not_overlap_when_sentinels_replace_a_partitioned_master() {
 /// That Sentinel still reaches the master, and takes both replicas for dead.
 #[test]
 fn jobs_do_not_overlap_when_the_only_named_sentinel_is_cut_off_too() {
-    if !network::possible("jobs_do_not_overlap_when_the_only_named_sentinel_is_cut_off_too") {
+    if !network::possible() {
         return;
     }
     in_parallel(trials(1), |trial| {
@@ -201,7 +201,7 @@ fn jobs_do_not_overlap_when_the_only_named_sentinel_is_cut_off_too() {
 
 #[test]
 fn jobs_do_not_overlap_when_a_replica_with_priority_0_is_cut_off_too() {
-    if !network::possible("jobs_do_not_overlap_when_a_replica_with_priority_0_is_cut_off_too") {
+    if !network::possible() {
         return;
     }
     in_parallel(trials(2), |trial| {
@@ -213,8 +213,7 @@ fn jobs_do_not_overlap_when_a_replica_with_priority_0_is_cut_off_too() {
 
 #[test]
 fn jobs_do_not_overlap_when_an_unannounced_replica_takes_over() {
-    let test = "jobs_do_not_overlap_when_an_unannounced_replica_takes_over";
-    if !network::possible(test) || !has(test, "hide a replica") {
+    if !network::possible() || !has("hide a replica") {
         return;
     }
     in_parallel(trials(1), |trial| {
@@ -230,7 +229,7 @@ fn jobs_do_not_overlap_when_an_unannounced_replica_takes_over() {
 /// The link of the replica that can take over is broken, and its copy of the lock expires.
 #[test]
 fn jobs_do_not_overlap_when_only_a_replica_without_failover_follows() {
-    if !network::possible("jobs_do_not_overlap_when_only_a_replica_without_failover_follows") {
+    if !network::possible() {
         return;
     }
     in_parallel(trials(2), |trial| {
@@ -264,7 +263,7 @@ fn jobs_do_not_overlap_when_only_a_replica_without_failover_follows() {
 
 #[test]
 fn jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master() {
-    if !network::possible("jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master") {
+    if !network::possible() {
         return;
     }
     in_parallel(trials(1), |trial| {
@@ -286,7 +285,7 @@ fn jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master() {
 /// Renewals do not count until the other nodes mark the replica as failed.
 #[test]
 fn a_job_survives_the_failure_of_its_masters_replica() {
-    if !network::possible("a_job_survives_the_failure_of_its_masters_replica") {
+    if !network::possible() {
         return;
     }
     // On a busy machine the other nodes need a while to agree.
@@ -306,7 +305,7 @@ fn a_job_survives_the_failure_of_its_masters_replica() {
 /// Renewals do not count until the old master replicates from the new one.
 #[test]
 fn a_job_survives_a_planned_failover_to_the_only_replica() {
-    if !network::possible("a_job_survives_a_planned_failover_to_the_only_replica") {
+    if !network::possible() {
         return;
     }
     in_parallel(trials(1), |_| {
@@ -324,7 +323,7 @@ fn a_job_survives_a_planned_failover_to_the_only_replica() {
 
 #[test]
 fn check_warns_of_an_unencrypted_master_on_another_host() {
-    if !network::possible("check_warns_of_an_unencrypted_master_on_another_host") {
+    if !network::possible() {
         return;
     }
     let setup = SentinelNetwork::start(2);

@@ -63,7 +63,7 @@ fn a_dead_replica_that_most_sentinels_have_forgotten_need_not_confirm() {
 
 #[test]
 fn a_replica_with_a_name_and_an_address_is_one_replica() {
-    if !has("a_replica_with_a_name_and_an_address_is_one_replica", "give Sentinels host names") {
+    if !has("give Sentinels host names") {
         return;
     }
     let watched = SentinelGroup::start(1, None, None);
@@ -96,7 +96,7 @@ fn a_replica_with_a_name_and_an_address_is_one_replica() {
 
 #[test]
 fn an_unannounced_replica_must_confirm_until_it_is_known_to_be_dead() {
-    if !has("an_unannounced_replica_must_confirm_until_it_is_known_to_be_dead", "hide a replica") {
+    if !has("hide a replica") {
         return;
     }
     let watched = SentinelGroup::start_with(&[&["--replica-announced", "no"]], None, None);
@@ -141,7 +141,7 @@ fn a_replica_that_was_just_promoted_must_confirm() {
 
 #[test]
 fn a_slow_name_server_only_delays_the_sentinels() {
-    with_slow_name("a_slow_name_server_only_delays_the_sentinels", || {
+    with_slow_name(|| {
         let watched = SentinelGroup::start(0, None, None);
         run(&watched.urls().replace("127.0.0.1", SLOW_NAME), "15s").stdout("ran\n").expect_status(0);
     });
@@ -149,7 +149,7 @@ fn a_slow_name_server_only_delays_the_sentinels() {
 
 #[test]
 fn a_job_survives_the_first_sync_of_a_new_replica_in_a_cluster() {
-    if !has("a_job_survives_the_first_sync_of_a_new_replica_in_a_cluster", "tell a replica's offset") {
+    if !has("tell a replica's offset") {
         return;
     }
     let cluster = Cluster::start(1);

@@ -14,13 +14,13 @@ use crate::support::container::{self, inner_pid};
 use crate::support::job_dir::{BYSTANDER, guard_of, untouched};
 use crate::support::jobs::{Gate, KEY, holding};
 use crate::support::lease::assert_held_until_dead;
-use crate::support::run::PROGRAM;
+use crate::support::scratch::program;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Process, Run, Running, Server, proc, stalls, tools, wait_until};
 
 /// `redlock-run OPTIONS --key job sh -c SCRIPT` as process 1.
 fn spawn_as_init(server: &Server, dir: &JobDir, options: &[&str], script: &str) -> Running {
-    let command = [&[PROGRAM, "--key", KEY][..], options, &["--", "sh", "-c", script]].concat();
+    let command = [&[program(), "--key", KEY][..], options, &["--", "sh", "-c", script]].concat();
     container::init(server, &command).in_dir(dir.path()).spawn()
 }
 
@@ -51,7 +51,7 @@ fn zombies(of: &[&Process]) -> Vec<Process> {
 
 #[test]
 fn exit_codes_pass_through_process_1() {
-    if !container::possible("exit_codes_pass_through_process_1") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -64,7 +64,7 @@ fn exit_codes_pass_through_process_1() {
 
 #[test]
 fn process_1_exits_128_plus_n_when_signal_n_kills_the_job() {
-    if !container::possible("process_1_exits_128_plus_n_when_signal_n_kills_the_job") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -90,7 +90,7 @@ fn process_1_exits_128_plus_n_when_signal_n_kills_the_job() {
 /// celestiaorg/celestia-app#1502, containerd/containerd#9979: `docker stop` that waits ten seconds.
 #[test]
 fn signals_to_process_1_end_the_job() {
-    if !container::possible("signals_to_process_1_end_the_job") {
+    if !container::possible() {
         return;
     }
     for signal in [SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1] {
@@ -106,7 +106,7 @@ fn signals_to_process_1_end_the_job() {
 
 #[test]
 fn a_job_in_a_container_may_clean_up() {
-    if !container::possible("a_job_in_a_container_may_clean_up") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -120,8 +120,7 @@ fn a_job_in_a_container_may_clean_up() {
 
 #[test]
 fn signals_from_inside_the_container_end_the_job() {
-    let test = "signals_from_inside_the_container_end_the_job";
-    if !container::possible(test) || tools::find(test, "nsenter").is_none() {
+    if !container::possible() || tools::find("nsenter").is_none() {
         return;
     }
     let server = Server::start();
@@ -135,8 +134,7 @@ fn signals_from_inside_the_container_end_the_job() {
 /// There is no job to forward the signal to yet, and default actions do not apply to process 1.
 #[test]
 fn signals_end_process_1_while_it_waits_for_the_lock() {
-    let test = "signals_end_process_1_while_it_waits_for_the_lock";
-    if !container::possible(test) || tools::find(test, "nsenter").is_none() {
+    if !container::possible() || tools::find("nsenter").is_none() {
         return;
     }
     let server = Server::start();
@@ -163,7 +161,7 @@ fn signals_end_process_1_while_it_waits_for_the_lock() {
 
 #[test]
 fn a_signal_ends_process_1_while_redis_does_not_answer() {
-    if !container::possible("a_signal_ends_process_1_while_redis_does_not_answer") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -182,7 +180,7 @@ fn a_signal_ends_process_1_while_redis_does_not_answer() {
 
 #[test]
 fn two_signals_abort_a_hanging_release_in_process_1() {
-    if !container::possible("two_signals_abort_a_hanging_release_in_process_1") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -213,7 +211,7 @@ fn pending_signals(process: &Process) -> u64 {
 /// kelseyhightower/confd#742: zombies until the process table is full.
 #[test]
 fn orphans_of_the_job_are_reaped_and_do_not_affect_the_exit_status() {
-    if !container::possible("orphans_of_the_job_are_reaped_and_do_not_affect_the_exit_status") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -233,8 +231,7 @@ fn orphans_of_the_job_are_reaped_and_do_not_affect_the_exit_status() {
 /// Process 1 is `tail`, which never reaps, so any guard left behind would stay a zombie.
 #[test]
 fn a_run_that_starts_no_job_leaves_no_zombie() {
-    let test = "a_run_that_starts_no_job_leaves_no_zombie";
-    if !container::possible(test) || tools::find(test, "nsenter").is_none() {
+    if !container::possible() || tools::find("nsenter").is_none() {
         return;
     }
     let server = Server::start();
@@ -268,8 +265,7 @@ fn spawn_orphan(wrapper: &Process, dir: &JobDir, orphan: &str) {
 
 #[test]
 fn unrelated_orphans_are_reaped_while_the_job_runs() {
-    let test = "unrelated_orphans_are_reaped_while_the_job_runs";
-    if !container::possible(test) || tools::find(test, "nsenter").is_none() {
+    if !container::possible() || tools::find("nsenter").is_none() {
         return;
     }
     let server = Server::start();
@@ -291,8 +287,7 @@ fn unrelated_orphans_are_reaped_while_the_job_runs() {
 
 #[test]
 fn unrelated_orphans_are_reaped_while_process_1_waits_for_the_lock() {
-    let test = "unrelated_orphans_are_reaped_while_process_1_waits_for_the_lock";
-    if !container::possible(test) || tools::find(test, "nsenter").is_none() {
+    if !container::possible() || tools::find("nsenter").is_none() {
         return;
     }
     let server = Server::start();
@@ -311,8 +306,7 @@ fn unrelated_orphans_are_reaped_while_process_1_waits_for_the_lock() {
 
 #[test]
 fn unrelated_orphans_are_not_signalled_with_the_job() {
-    let test = "unrelated_orphans_are_not_signalled_with_the_job";
-    if !container::possible(test) || tools::find(test, "nsenter").is_none() {
+    if !container::possible() || tools::find("nsenter").is_none() {
         return;
     }
     for guard_option in [&[][..], &["--no-guard"][..]] {
@@ -334,7 +328,7 @@ fn unrelated_orphans_are_not_signalled_with_the_job() {
 
 #[test]
 fn the_whole_tree_dies_when_the_guard_is_killed_in_a_container() {
-    if !container::possible("the_whole_tree_dies_when_the_guard_is_killed_in_a_container") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -353,7 +347,7 @@ fn the_whole_tree_dies_when_the_guard_is_killed_in_a_container() {
 /// When process 1 dies, the kernel kills every process in the container.
 #[test]
 fn nothing_outlives_a_killed_process_1() {
-    if !container::possible("nothing_outlives_a_killed_process_1") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -368,7 +362,7 @@ fn nothing_outlives_a_killed_process_1() {
 
 #[test]
 fn a_lost_lock_in_a_container_kills_the_job_and_exits_79() {
-    if !container::possible("a_lost_lock_in_a_container_kills_the_job_and_exits_79") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();

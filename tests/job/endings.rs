@@ -255,8 +255,8 @@ fn killing_the_guard_during_cleanup_kills_leftovers_and_releases_the_lock() {
 // Jobs that cannot be killed.
 
 /// Moves `job` into a frozen cgroup. Declare the result after the run, so that it is dropped first.
-fn freeze(test: &str, job: &Process) -> Option<Freezer> {
-    let freezer = Freezer::new(test)?;
+fn freeze(job: &Process) -> Option<Freezer> {
+    let freezer = Freezer::new()?;
     freezer.take(job);
     freezer.freeze();
     Some(freezer)
@@ -270,8 +270,7 @@ fn the_lock_of_an_unkillable_job_is_left_to_expire_with_a_message() {
     let run = sh(&server, &["--ttl", "2s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url());
     let mut run = run.in_dir(dir.path()).spawn();
     let job = run.job();
-    let test = "the_lock_of_an_unkillable_job_is_left_to_expire_with_a_message";
-    let Some(freezer) = freeze(test, &job) else { return };
+    let Some(freezer) = freeze(&job) else { return };
     let deletions = server.redis.calls("del");
     proxy.set(Mode::Reset);
     run.wait_for_stderr("could not renew");
@@ -291,8 +290,7 @@ fn a_frozen_job_keeps_its_lock_after_term_until_it_thaws_and_exits() {
     let dir = JobDir::new();
     let mut run = sh(&server, &["--ttl", "3s"], SLEEPS).in_dir(dir.path()).spawn();
     let job = run.job();
-    let test = "a_frozen_job_keeps_its_lock_after_term_until_it_thaws_and_exits";
-    let Some(freezer) = freeze(test, &job) else { return };
+    let Some(freezer) = freeze(&job) else { return };
     run.signal(SIGTERM);
     // Longer than one lease, to prove that the lock is renewed.
     stays("the lock is kept", Duration::from_secs(4), || server.redis.exists(KEY));
@@ -310,8 +308,7 @@ fn unkillable_leftovers_are_reported_and_the_lock_is_not_released() {
     let options = ["--ttl", "30m", "--kill-after", "200ms"];
     let mut run = start_job(&server, &dir, &options, CHILD_IGNORES_TERM);
     let leftover = dir.one("tail");
-    let test = "unkillable_leftovers_are_reported_and_the_lock_is_not_released";
-    let Some(freezer) = freeze(test, &leftover) else { return };
+    let Some(freezer) = freeze(&leftover) else { return };
     let deletions = server.redis.calls("del");
     run.signal(SIGTERM);
     run.wait_for_stderr("is still running after SIGKILL");

@@ -5,6 +5,7 @@ use std::fs;
 use std::time::{Duration, SystemTime};
 
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
+use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::support::job_dir::chmod;
 use crate::support::jobs::{KEY, SLEEPS, sh};
@@ -62,8 +63,7 @@ fn a_job_that_is_started_by_setsid_keeps_the_lock_and_gets_signals() {
 /// `/proc` shows such a process as a zombie, although another thread still runs. This one is also in its own session.
 #[test]
 fn a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost() {
-    let test = "a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost";
-    let Some(python) = tools::python(test) else { return };
+    let Some(python) = tools::python() else { return };
     let server = Server::start();
     let dir = JobDir::new();
     let code = "import ctypes, os, threading, time\n\
@@ -87,7 +87,7 @@ fn a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost() {
 
 #[test]
 fn without_proc_nothing_is_started() {
-    if !container::possible("without_proc_nothing_is_started") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -100,7 +100,7 @@ fn without_proc_nothing_is_started() {
 /// numbers, messages would be written to it.
 #[test]
 fn with_standard_descriptors_closed_no_message_is_written_to_redis() {
-    if !container::possible("with_standard_descriptors_closed_no_message_is_written_to_redis") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -113,8 +113,8 @@ fn with_standard_descriptors_closed_no_message_is_written_to_redis() {
 }
 
 /// A server and a directory that every user can access. Returns `None` without root, which switching users requires.
-fn set_up_for_all_users(test: &str) -> Option<(Server, JobDir)> {
-    let (server, dir) = tools::root(test).then(|| (Server::start(), JobDir::new()))?;
+fn set_up_for_all_users() -> Option<(Server, JobDir)> {
+    let (server, dir) = tools::root().then(|| (Server::start(), JobDir::new()))?;
     for path in [server.dir(), dir.path()] {
         chmod(path, 0o755);
     }
@@ -125,12 +125,14 @@ fn set_up_for_all_users(test: &str) -> Option<(Server, JobDir)> {
 /// A job started through `sudo` belongs to another user, so redlock-run may not signal it.
 #[test]
 fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
-    let test = "a_job_that_cannot_be_signalled_is_reported_as_another_users";
-    let Some((server, dir)) = set_up_for_all_users(test) else { return };
+    let Some((server, dir)) = set_up_for_all_users() else { return };
+    if statvfs(dir.path()).expect("a file system").flags().contains(FsFlags::ST_NOSUID) {
+        return crate::support::skip("the temporary directory is mounted with nosuid");
+    }
     let sudo = dir.path().join("sudo");
     fs::copy("/usr/bin/setpriv", &sudo).expect("a copy");
     chmod(&sudo, 0o4755);
-    let program = dir.world_executable_copy();
+    let program = crate::support::scratch::program();
     let line = format!("exec {program} --ttl 2s --key {KEY} -- ./sudo --reuid=0 --clear-groups sleep 600");
     let args = ["--reuid=65534", "--clear-groups", "sh", "-c", &line];
     let mut run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
@@ -144,8 +146,7 @@ fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
 /// The renewer thread cannot start while the user's processes are at their limit.
 #[test]
 fn a_run_that_is_briefly_at_the_process_limit_keeps_its_lease() {
-    let test = "a_run_that_is_briefly_at_the_process_limit_keeps_its_lease";
-    let Some((server, dir)) = set_up_for_all_users(test) else { return };
+    let Some((server, dir)) = set_up_for_all_users() else { return };
     // An unused uid, since the limit counts all of a user's processes.
     let reuid = format!("--reuid={}", 61_000 + std::process::id() % 1000);
     let as_user = |line: &str| {
@@ -155,7 +156,7 @@ fn a_run_that_is_briefly_at_the_process_limit_keeps_its_lease() {
     let mut other = as_user(SLEEPS);
     other.job();
     // That process, the wrapper, the guard and the job make four.
-    let program = dir.world_executable_copy();
+    let program = crate::support::scratch::program();
     let mut run = as_user(&format!("ulimit -u 4; exec {program} --ttl 10s --key {KEY} -c '{SLEEPS}'"));
     run.job();
     // The thread is due after 0.1 s.
@@ -169,7 +170,7 @@ fn a_run_that_is_briefly_at_the_process_limit_keeps_its_lease() {
 /// Looking up a host name needs a thread, which counts as a process.
 #[test]
 fn at_the_process_limit_a_renewal_tries_the_last_known_address() {
-    if !tools::root("at_the_process_limit_a_renewal_tries_the_last_known_address") {
+    if !tools::root() {
         return;
     }
     let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
@@ -178,7 +179,7 @@ fn at_the_process_limit_a_renewal_tries_the_last_known_address() {
     let as_user = |args: &[&str]| {
         Run::of("setpriv", [&[&*reuid, "--regid=65534", "--clear-groups"], args].concat()).in_dir(dir.path())
     };
-    let (program, url) = (dir.world_executable_copy(), format!("localhost:{}", server.port()));
+    let (program, url) = (crate::support::scratch::program(), format!("localhost:{}", server.port()));
     let mut run = as_user(&[&program, "--url", &url, "--ttl", "4s", "--key", KEY, "-c", SLEEPS]).spawn();
     run.job();
     await_renewal(&server);
@@ -189,10 +190,9 @@ fn at_the_process_limit_a_renewal_tries_the_last_known_address() {
 /// A seccomp filter can forbid it. Without a subreaper, a process in its own session would outlive a lost lock.
 #[test]
 fn the_run_exits_71_if_it_cannot_become_a_subreaper() {
-    let test = "the_run_exits_71_if_it_cannot_become_a_subreaper";
-    let Some(python) = tools::python(test) else { return };
+    let Some(python) = tools::python() else { return };
     if !cfg!(target_arch = "x86_64") {
-        crate::support::skip(test, "its filter is written for x86_64");
+        crate::support::skip("its filter is written for x86_64");
         return;
     }
     let server = Server::start();

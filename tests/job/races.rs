@@ -316,7 +316,7 @@ fn every_real_time_signal_kills_the_job_and_then_the_wrapper() {
 /// Real-time signals are queued, so the job must receive exactly as many as were sent.
 #[test]
 fn real_time_signals_are_neither_merged_nor_doubled() {
-    let Some(python) = tools::python("real_time_signals_are_neither_merged_nor_doubled") else { return };
+    let Some(python) = tools::python() else { return };
     let server = Server::start();
     let mut run = Run::on(&server, ["--key", KEY, &python, "-c", COUNTS_SIGNALS]).spawn();
     run.wait_for_stdout("ready\n");

@@ -133,7 +133,7 @@ fn the_guard_enforces_it_while_the_wrapper_is_stopped() {
 
 #[test]
 fn the_wrapper_enforces_it_while_the_guard_hangs() {
-    let Some(freezer) = Freezer::new("the_wrapper_enforces_it_while_the_guard_hangs") else { return };
+    let Some(freezer) = Freezer::new() else { return };
     let (server, dir) = (Server::start(), JobDir::new());
     let options = ["--time-limit", "1s", "--kill-after", "100ms"];
     let mut run = sh(&server, &options, WITH_DAEMONS).in_dir(dir.path()).spawn();
@@ -227,7 +227,7 @@ fn on_a_terminal_the_command_can_prompt_and_its_caller_is_spared() {
 
 #[test]
 fn the_lock_is_kept_for_as_long_as_a_process_survives_kill() {
-    let Some(freezer) = Freezer::new("the_lock_is_kept_for_as_long_as_a_process_survives_kill") else {
+    let Some(freezer) = Freezer::new() else {
         return;
     };
     let server = Server::start();

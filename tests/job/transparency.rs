@@ -20,7 +20,8 @@ use nix::sys::signal::Signal::{SIGHUP, SIGKILL, SIGTERM};
 use crate::support::job_dir::sleeps;
 use crate::support::jobs::{Gate, KEY, sh, write_executable};
 use crate::support::proc;
-use crate::support::run::{PROGRAM, path_with_the_program};
+use crate::support::run::path_with_the_program;
+use crate::support::scratch::program;
 use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Process, Run, Server, tools, wait_until};
 
@@ -104,7 +105,7 @@ fn snapshot_of_sleep(server: &Server, dir: &JobDir, parent: &str, under_the_lock
     let script = format!("exec <in >>out 2>>err\n{parent}");
     let mut args = vec!["-c", &script, "sh"];
     if under_the_lock {
-        args.extend([PROGRAM, "--key", KEY, "--"]);
+        args.extend([program(), "--key", KEY, "--"]);
     }
     args.extend(["sleep", "600"]);
     let mut run = Run::of("sh", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
@@ -179,7 +180,7 @@ fn sighup_ignored_by_the_caller_stays_ignored() {
 #[test]
 fn the_exit_status_is_kept_if_the_caller_ignores_sigchld() {
     let server = Server::start();
-    let run = Run::of("env", ["--ignore-signal=CHLD", PROGRAM, "--key", KEY, "sh", "-c", "exit 7"]);
+    let run = Run::of("env", ["--ignore-signal=CHLD", program(), "--key", KEY, "sh", "-c", "exit 7"]);
     run.env("REDLOCK_RUN_URL", server.url()).finish().expect_status(7);
 }
 
@@ -205,7 +206,6 @@ fn limits_umask_priorities_and_working_directory_are_inherited() {
 
 #[test]
 fn scheduling_personality_and_privileges_are_inherited() {
-    let test = "scheduling_personality_and_privileges_are_inherited";
     let parents = [
         ("taskset", "exec taskset -c 0 \"$@\""),
         ("chrt", "exec chrt --batch 0 \"$@\""),
@@ -214,7 +214,7 @@ fn scheduling_personality_and_privileges_are_inherited() {
     ];
     let available: Vec<&str> = parents
         .iter()
-        .filter(|(program, _)| tools::find(test, program).is_some())
+        .filter(|(program, _)| tools::find(program).is_some())
         .map(|(_, parent)| *parent)
         .collect();
     assert_transparent(&available);
@@ -342,8 +342,11 @@ fn the_environment_is_unchanged_except_for_the_documented_variables() {
         b"REDLOCK_RUN_TTL=20s",
         b"_=last",
     ];
-    let mut child =
-        execute(&dir, &[PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"sleep", b"600"], &caller_env);
+    let mut child = execute(
+        &dir,
+        &[program().as_bytes(), b"--key", KEY.as_bytes(), b"--", b"sleep", b"600"],
+        &caller_env,
+    );
     let job = dir.one("sleep");
     let actual = environment_of(&job);
     let (kept, added) = actual.split_at(caller_env.len().min(actual.len()));
@@ -369,7 +372,8 @@ fn inherited_redlock_run_variables_are_replaced_not_duplicated() {
     let url = format!("REDLOCK_RUN_URL={}", server.url());
     let given: [&[u8]; 4] =
         [url.as_bytes(), b"REDLOCK_RUN_KEY=older", b"REDLOCK_RUN_FENCING_TOKEN=1", b"REDLOCK_RUN_LEASE_MS=1"];
-    let arguments: [&[u8]; 6] = [PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--", b"/bin/sleep", b"600"];
+    let arguments: [&[u8]; 6] =
+        [program().as_bytes(), b"--key", KEY.as_bytes(), b"--", b"/bin/sleep", b"600"];
     let mut child = execute(&dir, &arguments, &given);
     let job = dir.one("sleep");
     let actual = environment_of(&job);
@@ -388,7 +392,7 @@ fn an_empty_environment_is_enough() {
     let dir = JobDir::new();
     let url = server.url();
     let arguments: [&[u8]; 8] = [
-        PROGRAM.as_bytes(),
+        program().as_bytes(),
         b"--url",
         url.as_bytes(),
         b"--key",
@@ -430,7 +434,7 @@ fn empty_binary_long_and_many_arguments_are_passed_unchanged() {
     let many: Vec<&[u8]> =
         job.iter().copied().chain(std::iter::repeat_n(b"many".as_slice(), 20_000)).collect();
     for job in [job, many] {
-        let wrapper_args: [&[u8]; 4] = [PROGRAM.as_bytes(), b"--key", KEY.as_bytes(), b"--"];
+        let wrapper_args: [&[u8]; 4] = [program().as_bytes(), b"--key", KEY.as_bytes(), b"--"];
         let mut child = execute(&dir, &[&wrapper_args, job.as_slice()].concat(), &[url.as_bytes()]);
         let process = dir.one("tail");
         let actual = fs::read(format!("/proc/{}/cmdline", process.pid)).expect("a running process");

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::jobs::{KEY, max_waits_in};
-use crate::support::run::PROGRAM;
+use crate::support::scratch::program;
 use crate::support::wait::{SOON, wait_for};
 use crate::support::{Run, Server, stalls};
 
@@ -39,7 +39,7 @@ fn a_counter_protected_by_the_lock_loses_no_update() {
 
 fn run_repeatedly(server: &Server, times: usize) {
     for _ in 0..times {
-        let status = Command::new(PROGRAM)
+        let status = Command::new(program())
             .args(["-q", "--key", KEY, "--", "sh", "-c", INCREMENT])
             .env("REDLOCK_RUN_URL", server.url())
             .current_dir(server.dir())

@@ -26,12 +26,20 @@ fn python() -> Option<&'static Path> {
         let has_redis = || succeeds(Command::new(&python).args(["-c", "import redis"]));
         let install = || {
             succeeds(Command::new("python3").args(["-m", "venv"]).arg(&home))
-                && succeeds(Command::new(&python).args(["-m", "pip", "install", "-q", "redis"]))
+                && succeeds(Command::new(&python).args([
+                    "-m",
+                    "pip",
+                    "install",
+                    "-q",
+                    "--retries=0",
+                    "--timeout=10",
+                    "redis",
+                ]))
         };
         downloads::once(&home, has_redis, install).then_some(python)
     });
     if found.is_none() {
-        crate::support::skip("interop", "there is no python3 with venv, or redis-py cannot be installed");
+        crate::support::skip("there is no python3 with venv, or redis-py cannot be installed");
     }
     found.as_deref()
 }

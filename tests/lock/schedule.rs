@@ -122,7 +122,7 @@ fn the_zone_is_the_one_named_or_else_that_of_tz() {
     if std::path::Path::new("/usr/share/zoneinfo/Asia/Tokyo").exists() {
         cases.extend([("CRON_TZ=Asia/Tokyo @daily", "UTC", "+09:00"), ("@daily", ":Asia/Tokyo", "+09:00")]);
     } else {
-        crate::support::skip("the_zone_is_the_one_named_or_else_that_of_tz", "zones by name need tzdata");
+        crate::support::skip("zones by name need tzdata");
     }
     for (expression, zone, offset) in cases {
         server.redis.send(&["FLUSHALL"]);
@@ -137,8 +137,7 @@ fn the_zone_is_the_one_named_or_else_that_of_tz() {
 
 #[test]
 fn an_image_without_zone_data_has_utc_and_rules_but_no_names() {
-    let test = "an_image_without_zone_data_has_utc_and_rules_but_no_names";
-    if !container::possible(test) {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -195,12 +194,11 @@ fn a_wrong_expression_or_zone_is_refused_before_redis_is_asked() {
 
 #[test]
 fn a_host_whose_clock_is_far_ahead_names_both_clocks() {
-    let test = "a_host_whose_clock_is_far_ahead_names_both_clocks";
-    if tools::find(test, "faketime").is_none() {
+    if tools::find("faketime").is_none() {
         return;
     }
     if option_env!("REDLOCK_RUN_BUILT").is_some() {
-        return crate::support::skip(test, "faketime cannot change the clock of a static program");
+        return crate::support::skip("faketime cannot change the clock of a static program");
     }
     let server = Server::start();
     let line = ["-m", "-f", "+1h", "redlock-run", "--schedule", "*/5 * * * *", "--key", KEY, "echo", "ran"];

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::flavour::Flavour;
-use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS};
+use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS, WOKEN_WITHIN, await_new_wait};
 use crate::support::lease::assert_dead_before;
+use crate::support::stalls;
 use crate::support::wait::SOON;
 use crate::support::{Mode, Outcome, Proxy, Run, Server, in_parallel, trials, wait_until};
 
@@ -186,19 +187,16 @@ fn exactly_one_of_many_simultaneous_runs_gets_the_lock() {
 
 #[test]
 fn a_waiter_is_woken_by_the_release() {
-    let servers = servers(3);
-    let all_urls = urls(&servers);
-    let mut holder = run_on(&all_urls, &[], SLEEPS).spawn();
-    holder.job();
-    let mut waiter = run_on(&all_urls, &["-q"], "date +%s.%N").spawn();
-    wait_until("the waiter is blocked", SOON, || {
-        servers.iter().any(|server| server.redis.calls("blpop") > 0)
+    stalls::assert_once_within("the hand-over", WOKEN_WITHIN, || {
+        let servers = servers(3);
+        let mut holder = run_on(&urls(&servers), &[], SLEEPS).spawn();
+        holder.job();
+        let mut waiter = run_on(&urls(&servers), &["-q"], "echo mine").spawn();
+        let began = await_new_wait(&servers);
+        holder.signal(SIGTERM);
+        waiter.finish().stdout("mine\n").expect_status(0);
+        began
     });
-    let released = Instant::now();
-    holder.signal(SIGTERM);
-    waiter.wait_for_stdout("\n");
-    assert!(released.elapsed() < Duration::from_secs(1), "{:?}", released.elapsed());
-    waiter.finish().any_output().expect_status(0);
 }
 
 #[test]
@@ -213,7 +211,7 @@ fn a_no_wait_run_gives_up_early_if_nodes_hang_after_a_split_vote() {
     wait_until("the run has retried", SOON, || servers[2].redis.calls("eval") > 3);
     servers.iter().for_each(Server::pause);
     run.finish().any_output().expect_status(69);
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    stalls::assert_within("the run", began, Duration::from_secs(10));
 }
 
 /// A nested run needs the outer run's lock on a majority of the nodes.

@@ -31,7 +31,7 @@ fn the_job_gets_term_at_once_and_both_stop_and_the_run_report_it() {
     let began = Instant::now();
     let outcome = stop(&server, &[KEY]);
     // The next renewal is 8 s away.
-    assert!(began.elapsed() < Duration::from_secs(7), "{:?}", began.elapsed());
+    crate::support::stalls::assert_within("stop", began, Duration::from_secs(7));
     outcome
         .stderr_contains(&format!("(pid {}, sh) to terminate\n", run.pid()))
         .stderr_contains("it ended after ")

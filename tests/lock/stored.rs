@@ -1,21 +1,20 @@
 //! The program reads what every released version stores in Redis. `scripts/stored` generates the fixtures from the
 //! released programs.
 
-use std::time::{Duration, Instant};
-
 use serde_json::Value;
 
-use crate::support::jobs::{KEY, sh, write_executable};
+use crate::support::jobs::{KEY, WOKEN_WITHIN, await_new_wait, sh, write_executable};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Outcome, Run, Server, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, stalls, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 5] = [
+const RELEASES: [&str; 6] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
     include_str!("../fixtures/stored-3145d06"),
     include_str!("../fixtures/stored-b31b2f8"),
+    include_str!("../fixtures/stored-496647c"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
@@ -85,20 +84,14 @@ fn a_slot_held_by_an_older_version_counts_as_held() {
 fn a_wake_up_from_an_older_version_wakes_a_waiter() {
     let release = "redis.call('DEL', KEYS[1]) redis.call('RPUSH', KEYS[2], ARGV[1]) redis.call('PEXPIRE', KEYS[2], 1000)";
     for (key, value) in stored("wake") {
-        let wakes = || {
+        stalls::assert_once_within(&format!("the wake-up with {key} {value}"), WOKEN_WITHIN, || {
             let server = server_with_lock(stored("held")[0].1);
             let mut waiter = sh(&server, &["-q"], "true").spawn();
-            // Without a wake-up, every BLPOP after the first blocks for at least 750 ms.
-            wait_until("the waiter is in its second BLPOP", SOON, || {
-                server.redis.calls("blpop") > 1 && server.waiters() > 0
-            });
-            let released = Instant::now();
+            let began = await_new_wait(std::slice::from_ref(&server));
             server.redis.send(&["EVAL", release, "2", KEY, key, value]);
             waiter.finish().expect_status(0);
-            released.elapsed() < Duration::from_millis(500)
-        };
-        // Up to five tries, since a busy machine can delay any one of them.
-        assert!((0..5).any(|_| wakes()), "{key} {value}");
+            began
+        });
     }
 }
 

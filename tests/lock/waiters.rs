@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::jobs::{KEY, SLEEPS};
-use crate::support::run::PROGRAM;
+use crate::support::scratch::program;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Running, Server, stalls, wait_until};
 
@@ -31,7 +31,7 @@ impl<'a> Waiters<'a> {
 
     /// `redlock-run ARGS`.
     pub(crate) fn command(&self, args: &[&str]) -> Run {
-        self.command_of(PROGRAM.as_ref(), args)
+        self.command_of(program().as_ref(), args)
     }
 
     /// The same with `program`, which is another version of redlock-run.

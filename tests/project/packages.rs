@@ -83,9 +83,8 @@ fn the_notices_have_the_licence_of_each_library_in_the_program() {
 /// With a packaged `/etc/redlock-run.conf`, dpkg would prompt users who created that file before installing.
 #[test]
 fn a_package_contains_a_config_template_and_no_file_in_etc() {
-    let test = "a_package_contains_a_config_template_and_no_file_in_etc";
     for (format, tool, list) in [("deb", "dpkg-deb", "dpkg-deb -c"), ("rpm", "rpmbuild", "rpm -qlp")] {
-        if tools::find(test, tool).is_none() {
+        if tools::find(tool).is_none() {
             continue;
         }
         let outcome = in_shell(&pack(format), &format!("{list} dist/*.{format}"));
@@ -106,7 +105,7 @@ fn a_package_contains_a_config_template_and_no_file_in_etc() {
 /// lintian rejects a package whose maintainer is root at the build host.
 #[test]
 fn the_release_workflow_names_the_maintainer() {
-    if tools::find("the_release_workflow_names_the_maintainer", "dpkg-deb").is_none() {
+    if tools::find("dpkg-deb").is_none() {
         return;
     }
     let workflow = fs::read_to_string(Path::new(REPO_ROOT).join(".github/workflows/release.yml"));
@@ -126,8 +125,7 @@ fn the_release_workflow_names_the_maintainer() {
 /// apt and dnf must consider every later build newer.
 #[test]
 fn each_version_is_larger_than_the_one_before() {
-    let test = "each_version_is_larger_than_the_one_before";
-    if tools::find(test, "git").is_none() || tools::find(test, "dpkg").is_none() {
+    if tools::find("git").is_none() || tools::find("dpkg").is_none() {
         return;
     }
     let dir = JobDir::new();

@@ -83,7 +83,7 @@ fn a_missing_eval_right_is_named_in_the_error() {
 /// Most servers quote the user name in the error. The "key" in "keycloak" must not be read as a missing key right.
 #[test]
 fn a_user_name_containing_key_does_not_hide_the_missing_right() {
-    for server in servers("a_user_name_containing_key_does_not_hide_the_missing_right", &[]) {
+    for server in servers(&[]) {
         server.redis.send(&["ACL", "SETUSER", "keycloak", "on", ">S3cret", "~job*", "+@all", "-eval"]);
         let run = sh(&server, &["-n", "--user", "keycloak"], "echo ran");
         let outcome = run.env("REDLOCK_RUN_PASSWORD", PASSWORD).finish();
@@ -93,7 +93,7 @@ fn a_user_name_containing_key_does_not_hide_the_missing_right() {
 
 #[test]
 fn a_read_only_user_can_see_who_holds_a_lock() {
-    for server in servers("a_read_only_user_can_see_who_holds_a_lock", &[]) {
+    for server in servers(&[]) {
         if server.redis.try_query::<String>(&["ACL", "SETUSER", "jobs", "%R~x"]).is_err() {
             // Redis 6.2 has no read-only key patterns.
             continue;
@@ -121,8 +121,8 @@ fn a_user_restricted_to_other_keys_is_denied() {
 }
 
 /// Starts one server of each supported kind that is available. They word errors inside scripts differently.
-fn servers(test: &str, args: &[&str]) -> Vec<Server> {
-    let others = downloads::SERVERS.iter().filter_map(|name| downloads::server(test, name));
+fn servers(args: &[&str]) -> Vec<Server> {
+    let others = downloads::SERVERS.iter().filter_map(|name| downloads::server(name));
     let others = others.map(|program| Server::start_program(&program, args));
     std::iter::once(Server::start_with(args)).chain(others).collect()
 }
@@ -131,7 +131,7 @@ fn servers(test: &str, args: &[&str]) -> Vec<Server> {
 #[test]
 fn each_missing_right_exits_77_at_once_and_the_hint_grants_it() {
     let needed = ["eval", "set", "del", "pexpire"];
-    for server in servers("each_missing_right_exits_77_at_once_and_the_hint_grants_it", &[]) {
+    for server in servers(&[]) {
         for missing in needed.iter().chain(&["zrem", "type", "get", "getrange", "pttl", "time"]) {
             set_user(&server, &format!("{ALL} -{missing}"));
             let run = || as_user(&server, &["-w", "30s"], "echo ran").finish();
@@ -150,8 +150,7 @@ fn each_missing_right_exits_77_at_once_and_the_hint_grants_it() {
 
 #[test]
 fn check_suggests_sufficient_rights_and_names_each_missing_one() {
-    let test = "check_suggests_sufficient_rights_and_names_each_missing_one";
-    for server in servers(test, &[]) {
+    for server in servers(&[]) {
         set_user(&server, "");
         let check = || {
             let run = Run::on(&server, ["check", KEY, "--user", "jobs"]);
@@ -193,7 +192,7 @@ const RELEASED_RIGHTS: [&str; 2] = [
 
 #[test]
 fn the_rights_documented_by_any_version_are_enough_for_every_run() {
-    for server in servers("the_rights_documented_by_any_version_are_enough_for_every_run", &[]) {
+    for server in servers(&[]) {
         for rights in RELEASED_RIGHTS {
             set_user(&server, rights);
             server.redis.send(&["DEL", "job:tick"]);
@@ -225,8 +224,7 @@ fn a_waiter_puts_back_a_foreign_list_element_with_any_versions_rights() {
 
 #[test]
 fn a_disabled_command_exits_77_at_once_on_every_server() {
-    let test = "a_disabled_command_exits_77_at_once_on_every_server";
-    for server in servers(test, &["--rename-command", "PEXPIRE", ""]) {
+    for server in servers(&["--rename-command", "PEXPIRE", ""]) {
         let outcome = sh(&server, &["-w", "30s"], "echo ran").finish();
         refused(outcome.within(Duration::from_secs(5)), 77, "");
         assert!(!server.redis.exists(KEY));

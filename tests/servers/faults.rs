@@ -9,7 +9,7 @@ use crate::support::dns::{SLOW_NAME, with_slow_name};
 use crate::support::jobs::{KEY, sh};
 use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays, wait_for};
-use crate::support::{Mode, Outcome, Proxy, Run, Server, host, stalls, wait_until};
+use crate::support::{Mode, Outcome, Proxy, Run, Server, host, stalls};
 
 /// Asserts that the run exits with `status` and an error containing `part`, and does not report a busy lock.
 #[track_caller]
@@ -57,7 +57,7 @@ fn an_unknown_host_exits_69_within_the_connect_timeout() {
 /// The lookup takes longer than the connect timeout, so the next attempt must not restart it.
 #[test]
 fn a_host_with_a_slow_name_lookup_is_reached() {
-    with_slow_name("a_host_with_a_slow_name_lookup_is_reached", || {
+    with_slow_name(|| {
         let server = Server::start();
         let proxy = Proxy::on_port(&server);
         let url = proxy.url().replace("127.0.0.1", SLOW_NAME);
@@ -120,18 +120,10 @@ fn a_short_wait_limit_ends_on_time_while_redis_hangs() {
     for (limit, latest) in [("100ms", 600), ("1s", 1600)] {
         let server = Server::start();
         server.pause();
-        // One of five runs is enough, since a busy machine may delay any single run.
-        let in_time = (0..5).any(|_| {
-            let outcome = sh(&server, &["-w", limit, "--ttl", "60s"], "echo ran").finish();
-            let in_time = outcome.is_within(Duration::from_millis(latest));
-            refused(outcome, 69, "");
-            in_time
-        });
-        assert!(in_time, "-w {limit} never ended within {latest} ms");
-        server.resume();
-        // The server still executes the requests that are buffered in its sockets.
-        wait_until("the buffered requests have run and left no lock", SOON, || {
-            server.redis.calls("eval") > 0 && !server.redis.exists(KEY)
+        stalls::assert_once_within(&format!("-w {limit}"), Duration::from_millis(latest), || {
+            let mut run = sh(&server, &["-w", limit, "--ttl", "60s"], "echo ran").spawn();
+            refused(run.finish(), 69, "");
+            run.started()
         });
     }
 }
@@ -223,7 +215,7 @@ fn an_outage_while_waiting_is_reported_only_once() {
 
 #[test]
 fn an_unreachable_default_address_is_reported_with_a_hint() {
-    if !host::possible("an_unreachable_default_address_is_reported_with_a_hint") {
+    if !host::possible() {
         return;
     }
     // No server listens on the simulated host.

@@ -7,7 +7,7 @@ use crate::support::{Proxy, Run, Server, downloads};
 #[test]
 fn locking_works_on_each_server() {
     for name in downloads::SERVERS {
-        let Some(program) = downloads::server("locking_works_on_each_server", name) else { continue };
+        let Some(program) = downloads::server(name) else { continue };
         let server = Server::start_program(&program, &[]);
         assert_life_cycle(&server, |options, script| sh(&server, options, script));
     }
@@ -16,8 +16,7 @@ fn locking_works_on_each_server() {
 /// With `lua-replicate-commands no`, the default before Redis 5.0, a script may not write after it calls TIME.
 #[test]
 fn locking_works_on_redis_6_2_with_script_replication() {
-    let Some(program) = downloads::server("locking_works_on_redis_6_2_with_script_replication", "redis-6.2")
-    else {
+    let Some(program) = downloads::server("redis-6.2") else {
         return;
     };
     let server = Server::start_program(&program, &["--lua-replicate-commands", "no"]);

@@ -121,10 +121,7 @@ fn a_lack_of_replicas_is_reported_in_each_phase() {
 /// The snapshot fails because files cannot be created in /proc.
 #[test]
 fn a_failed_snapshot_is_reported_in_each_phase() {
-    if !server::has(
-        "a_failed_snapshot_is_reported_in_each_phase",
-        "refuse what a script writes after a failed snapshot",
-    ) {
+    if !server::has("refuse what a script writes after a failed snapshot") {
         return;
     }
     let begin = &["CONFIG SET dir /proc", "CONFIG SET save \"3600 1\"", "BGSAVE"];
@@ -140,7 +137,7 @@ fn a_server_busy_with_a_script_is_reported_in_each_phase() {
 
 #[test]
 fn a_loading_server_is_reported_in_each_phase() {
-    if !server::has("a_loading_server_is_reported_in_each_phase", "load slowly") {
+    if !server::has("load slowly") {
         return;
     }
     let begin = &["DEBUG POPULATE 20000", "CONFIG SET key-load-delay 1000", "DEBUG RELOAD"];

@@ -172,7 +172,7 @@ fn a_password_from_a_pipe_is_remembered() {
 
 #[test]
 fn a_holder_rereads_a_rotated_ca_certificate() {
-    let Some(files) = Certificates::make("a_holder_rereads_a_rotated_ca_certificate") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let (server, url) = files.server("ecdsa", &[]);

@@ -13,7 +13,7 @@ use crate::support::{Run, Server, wait_until};
 
 #[test]
 fn locking_works_over_tls() {
-    let Some(files) = Certificates::make("locking_works_over_tls") else { return };
+    let Some(files) = Certificates::make() else { return };
     let authority = files.file("ca.crt");
     for (name, args) in [("ecdsa", &[][..]), ("rsa", &[]), ("rsa", &["--tls-protocols", "TLSv1.2"])] {
         let (server, url) = files.server(name, args);
@@ -25,7 +25,7 @@ fn locking_works_over_tls() {
 
 #[test]
 fn a_certificate_file_may_have_a_bom_and_crlf_line_endings() {
-    let Some(files) = Certificates::make("a_certificate_file_may_have_a_bom_and_crlf_line_endings") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let (server, url) = files.server("ecdsa", &[]);
@@ -38,9 +38,7 @@ fn a_certificate_file_may_have_a_bom_and_crlf_line_endings() {
 
 #[test]
 fn pem_files_work_after_their_line_ends_have_become_spaces_or_escapes() {
-    let Some(files) =
-        Certificates::make("pem_files_work_after_their_line_ends_have_become_spaces_or_escapes")
-    else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let (server, url) = files.server("ecdsa", &["--tls-auth-clients", "yes"]);
@@ -61,7 +59,7 @@ fn pem_files_work_after_their_line_ends_have_become_spaces_or_escapes() {
 
 #[test]
 fn a_certificate_in_another_form_gets_the_name_of_that_form() {
-    let Some(files) = Certificates::make("a_certificate_in_another_form_gets_the_name_of_that_form") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let (server, url) = files.server("ecdsa", &[]);
@@ -85,7 +83,7 @@ fn a_certificate_in_another_form_gets_the_name_of_that_form() {
 
 #[test]
 fn the_key_of_another_certificate_is_named_as_such() {
-    let Some(files) = Certificates::make("the_key_of_another_certificate_is_named_as_such") else { return };
+    let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &[]);
     for key in ["elsewhere.key", "rsa.key"] {
         let [ca, cert, key] = ["ca.crt", "ecdsa.crt", key].map(|name| files.file(name));
@@ -101,7 +99,7 @@ fn the_key_of_another_certificate_is_named_as_such() {
 /// The TLS send buffer holds 64 KiB. A waiter names all slots in one request, which is about 100 KB here.
 #[test]
 fn a_request_may_exceed_the_tls_buffer() {
-    let Some(files) = Certificates::make("a_request_may_exceed_the_tls_buffer") else { return };
+    let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &[]);
     let key = "k".repeat(1000);
     let slot = |number| if number == 1 { key.clone() } else { format!("{key}:slot:{number}") };
@@ -131,7 +129,7 @@ fn a_request_may_exceed_the_tls_buffer() {
 /// Like redis-cli, accept a self-signed certificate, even one without a host name.
 #[test]
 fn the_servers_own_certificate_can_be_given_as_the_authority() {
-    let Some(files) = Certificates::make("the_servers_own_certificate_can_be_given_as_the_authority") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let (server, url) = files.server("itself", &[]);
@@ -141,8 +139,7 @@ fn the_servers_own_certificate_can_be_given_as_the_authority() {
 
 #[test]
 fn a_self_signed_certificate_gets_a_hint_to_use_cacert() {
-    let test = "a_self_signed_certificate_gets_a_hint_to_use_cacert";
-    let Some(files) = Certificates::make(test) else { return };
+    let Some(files) = Certificates::make() else { return };
     for name in ["itself", "plain"] {
         let (server, url) = files.server(name, &[]);
         let run = |authority: &str| {
@@ -158,7 +155,7 @@ fn a_self_signed_certificate_gets_a_hint_to_use_cacert() {
 
 #[test]
 fn mutual_tls_needs_a_trusted_client_certificate() {
-    let Some(files) = Certificates::make("mutual_tls_needs_a_trusted_client_certificate") else { return };
+    let Some(files) = Certificates::make() else { return };
     for protocol in ["TLSv1.2", "TLSv1.3"] {
         let (server, url) =
             files.server("ecdsa", &["--tls-auth-clients", "yes", "--tls-protocols", protocol]);
@@ -179,7 +176,7 @@ fn mutual_tls_needs_a_trusted_client_certificate() {
 /// These errors are permanent, so the run must fail at once instead of waiting as it does in an outage.
 #[test]
 fn each_certificate_error_has_its_own_message() {
-    let Some(files) = Certificates::make("each_certificate_error_has_its_own_message") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     for (name, authority, message) in [
@@ -200,7 +197,7 @@ fn each_certificate_error_has_its_own_message() {
 
 #[test]
 fn tls_on_one_side_only_gets_a_hint_with_the_right_scheme() {
-    let Some(files) = Certificates::make("tls_on_one_side_only_gets_a_hint_with_the_right_scheme") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let (server, url) = files.server("ecdsa", &[]);
@@ -217,7 +214,7 @@ fn tls_on_one_side_only_gets_a_hint_with_the_right_scheme() {
 
 #[test]
 fn a_stalled_handshake_times_out() {
-    let Some(files) = Certificates::make("a_stalled_handshake_times_out") else { return };
+    let Some(files) = Certificates::make() else { return };
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("rediss://{}", silent.local_addr().expect("its address"));
     let args = ["-n", "--key", KEY, "--url", &url, "--cacert", &files.file("ca.crt"), "true"];
@@ -230,7 +227,7 @@ fn a_stalled_handshake_times_out() {
 
 #[test]
 fn invalid_tls_files_and_options_exit_78_with_the_reason() {
-    let Some(files) = Certificates::make("invalid_tls_files_and_options_exit_78_with_the_reason") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     let run = |url: &str, options: &[&str]| {
@@ -252,7 +249,7 @@ fn invalid_tls_files_and_options_exit_78_with_the_reason() {
 
 #[test]
 fn a_failed_handshake_names_each_of_its_causes() {
-    let Some(files) = Certificates::make("a_failed_handshake_names_each_of_its_causes") else { return };
+    let Some(files) = Certificates::make() else { return };
     files.add("p521", "P-521", "subjectAltName=IP:127.0.0.1");
     let cbc = ["--tls-protocols", "TLSv1.2", "--tls-ciphers", "ECDHE-RSA-AES128-SHA256"];
     for (name, args) in [("p521", &[][..]), ("rsa", &cbc)] {
@@ -264,7 +261,7 @@ fn a_failed_handshake_names_each_of_its_causes() {
 
 #[test]
 fn a_certificate_with_only_a_cn_gets_a_hint_that_works() {
-    let Some(files) = Certificates::make("a_certificate_with_only_a_cn_gets_a_hint_that_works") else {
+    let Some(files) = Certificates::make() else {
         return;
     };
     files.add("localhost", "P-256", "basicConstraints=CA:FALSE");
@@ -305,9 +302,8 @@ fn assert_all_masters_are_trusted(files: &Certificates, mut cluster: Cluster, ur
 
 #[test]
 fn the_servers_of_a_cluster_may_have_certificates_for_their_announced_names() {
-    let test = "the_servers_of_a_cluster_may_have_certificates_for_their_announced_names";
-    let Some(files) = Certificates::make(test).filter(|_| has(test, "announce its name")) else { return };
-    with_hosts(test, "127.0.0.1 node0.test node1.test node2.test\n", || {
+    let Some(files) = Certificates::make().filter(|_| has("announce its name")) else { return };
+    with_hosts("127.0.0.1 node0.test node1.test node2.test\n", || {
         let (cluster, port) = tls_cluster(&files, |number| {
             let name = format!("node{number}.test");
             files.add(&name, "P-256", &format!("subjectAltName=DNS:{name}"));
@@ -326,9 +322,8 @@ fn the_servers_of_a_cluster_may_have_certificates_for_their_announced_names() {
 /// As Azure Managed Redis has it.
 #[test]
 fn the_servers_of_a_cluster_may_share_the_certificate_of_the_configured_name() {
-    let test = "the_servers_of_a_cluster_may_share_the_certificate_of_the_configured_name";
-    let Some(files) = Certificates::make(test).filter(|_| has(test, "name its cluster port")) else { return };
-    with_hosts(test, "127.0.0.1 redis.example other.example\n", || {
+    let Some(files) = Certificates::make().filter(|_| has("name its cluster port")) else { return };
+    with_hosts("127.0.0.1 redis.example other.example\n", || {
         let (cluster, port) = tls_cluster(&files, |_| ("elsewhere".to_owned(), String::new()));
         let other =
             ["status", "--url", &format!("rediss://other.example:{port}"), "--cacert", &files.file("ca.crt")];

@@ -41,7 +41,7 @@ signed expired IP:127.0.0.1 -1 -newkey ec -pkeyopt ec_paramgen_curve:P-256
 
 /// The name and content of each file. All tests get copies of the same, since they are slow to make.
 fn generate() -> Vec<(OsString, Vec<u8>)> {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = super::scratch::dir();
     let output = Command::new("sh").args(["-c", GENERATE]).current_dir(dir.path()).output().expect("a shell");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let files = fs::read_dir(dir.path()).expect("the directory").map(|file| file.expect("a file"));
@@ -52,19 +52,19 @@ fn generate() -> Vec<(OsString, Vec<u8>)> {
 pub(crate) struct Certificates(TempDir);
 
 impl Certificates {
-    /// Writes the files. Without openssl(1), or if the server has no TLS, reports `test` as skipped.
-    pub(crate) fn make(test: &str) -> Option<Self> {
+    /// Writes the files. Without openssl(1), or if the server has no TLS, reports the test as skipped.
+    pub(crate) fn make() -> Option<Self> {
         static FILES: LazyLock<Vec<(OsString, Vec<u8>)>> = LazyLock::new(generate);
         static HAS_TLS: LazyLock<bool> = LazyLock::new(|| {
             let settings = Server::start().redis.try_query::<Vec<String>>(&["CONFIG", "GET", "tls-port"]);
             settings.is_ok_and(|settings| !settings.is_empty())
         });
-        tools::find(test, "openssl")?;
+        tools::find("openssl")?;
         if !*HAS_TLS {
-            super::skip(test, "this server was built without TLS");
+            super::skip("this server was built without TLS");
             return None;
         }
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = super::scratch::dir();
         for (name, bytes) in FILES.iter() {
             let file = File::options().write(true).create_new(true).mode(0o600).open(dir.path().join(name));
             file.and_then(|mut file| file.write_all(bytes)).expect("a file");

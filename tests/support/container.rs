@@ -9,8 +9,8 @@ use super::server::Server;
 
 const UNSHARE: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
 
-/// Whether tests can create PID namespaces. If not, reports `test` as skipped.
-pub(crate) fn possible(test: &str) -> bool {
+/// Whether tests can create PID namespaces. If not, reports the test as skipped.
+pub(crate) fn possible() -> bool {
     static POSSIBLE: OnceLock<bool> = OnceLock::new();
     let possible = *POSSIBLE.get_or_init(|| {
         let mut probe = Command::new("unshare");
@@ -18,7 +18,7 @@ pub(crate) fn possible(test: &str) -> bool {
         probe.status().is_ok_and(|status| status.success())
     });
     if !possible {
-        super::skip(test, "unshare(1) cannot make a pid namespace here");
+        super::skip("unshare(1) cannot make a pid namespace here");
     }
     possible
 }

@@ -20,34 +20,34 @@ pub(crate) const SLOW_NAME: &str = "redis.test";
 /// A name server that never answers, and the one that is asked three seconds later.
 const RESOLV_CONF: &str = "nameserver 127.0.0.2\nnameserver 127.0.0.3\noptions timeout:3\n";
 
-/// Runs `body` in a network namespace in which [`SLOW_NAME`] resolves, or reports `test` as skipped.
+/// Runs `body` in a network namespace in which [`SLOW_NAME`] resolves, or reports the test as skipped.
 /// Processes that `body` starts inherit the namespace, but can still reach unix sockets outside it.
-pub(crate) fn with_slow_name(test: &str, body: impl FnOnce() + Send) {
-    in_namespace(test, Network::enter, body);
+pub(crate) fn with_slow_name(body: impl FnOnce() + Send) {
+    in_namespace(Network::enter, body);
 }
 
-/// Runs `body` with `hosts` as the contents of /etc/hosts, or reports `test` as skipped.
-pub(crate) fn with_hosts(test: &str, hosts: &str, body: impl FnOnce() + Send) {
+/// Runs `body` with `hosts` as the contents of /etc/hosts, or reports the test as skipped.
+pub(crate) fn with_hosts(hosts: &str, body: impl FnOnce() + Send) {
     let enter = || {
         // SAFETY: the call changes only this thread's mount namespace.
         if unsafe { libc::unshare(libc::CLONE_NEWNS) } != 0 {
             return Err(io::Error::last_os_error());
         }
-        let files = tempfile::tempdir()?;
+        let files = super::scratch::dir();
         mount(&["--make-rprivate", "/"])?;
         mount_over("/etc/hosts", hosts, files.path())?;
         Ok(files)
     };
-    in_namespace(test, enter, body);
+    in_namespace(enter, body);
 }
 
 /// Runs `enter` and `body` on a new thread, because that thread stays in the new namespaces.
-fn in_namespace<T>(test: &str, enter: impl FnOnce() -> io::Result<T> + Send, body: impl FnOnce() + Send) {
+fn in_namespace<T>(enter: impl FnOnce() -> io::Result<T> + Send, body: impl FnOnce() + Send) {
     // Start the stall detector outside the namespaces: its threads also serve other tests.
     stalls::watch();
     let in_namespace = || match enter() {
         Ok(_resources) => body(),
-        Err(error) => super::skip(test, &format!("name resolution cannot be overridden here: {error}")),
+        Err(error) => super::skip(&format!("name resolution cannot be overridden here: {error}")),
     };
     let ended = thread::scope(|scope| scope.spawn(in_namespace).join());
     if let Err(panic) = ended {
@@ -67,7 +67,7 @@ impl Network {
         if unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWNS) } != 0 {
             return Err(io::Error::last_os_error());
         }
-        let files = tempfile::tempdir()?;
+        let files = super::scratch::dir();
         mount(&["--make-rprivate", "/"])?;
         mount_over("/etc/resolv.conf", RESOLV_CONF, files.path())?;
         mount_over("/etc/nsswitch.conf", "hosts: files dns\n", files.path())?;

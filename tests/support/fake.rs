@@ -17,7 +17,7 @@ pub(crate) struct Fake {
 impl Fake {
     /// Answers `reply` (a full RESP reply, or anything else) to each command of each client.
     pub(crate) fn answering(reply: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = super::scratch::dir();
         let listener = UnixListener::bind(dir.path().join("sock")).expect("a socket");
         let reply = reply.as_bytes().to_vec();
         thread::spawn(move || {

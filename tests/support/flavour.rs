@@ -41,7 +41,7 @@ impl Flavour {
             Self::Redis6_0 => "Redis 6.0",
             Self::Redis6_2 | Self::Redis7 => "Redis 6.2",
         };
-        super::skip("a test", &format!("{name} cannot {what}"));
+        super::skip(&format!("{name} cannot {what}"));
         false
     }
 }
@@ -51,7 +51,7 @@ impl Flavour {
 pub(crate) fn is_6_2_6_which(flaw: &str) -> bool {
     let is = version(&program()).contains("v=6.2.6 ");
     if is {
-        super::skip("a test", &format!("Redis 6.2.6 {flaw}"));
+        super::skip(&format!("Redis 6.2.6 {flaw}"));
     }
     is
 }
@@ -66,8 +66,7 @@ pub(super) fn program() -> PathBuf {
     if let Some(given) = std::env::var_os("REDIS_SERVER") {
         // `make test-servers`
         let borrowed = given.to_str().and_then(|given| given.strip_prefix("borrowed:"));
-        return borrowed
-            .map_or(given.clone().into(), |name| downloads::server("all", name).expect("the server"));
+        return borrowed.map_or(given.clone().into(), |name| downloads::server(name).expect("the server"));
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =

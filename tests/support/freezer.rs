@@ -18,13 +18,13 @@ pub(crate) struct Freezer {
 }
 
 impl Freezer {
-    /// Creates an empty group. If that fails, reports `test` as skipped.
-    pub(crate) fn new(test: &str) -> Option<Self> {
+    /// Creates an empty group. If that fails, reports the test as skipped.
+    pub(crate) fn new() -> Option<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let dir = Path::new(ROOT).join(format!("redlock-test-{}-{number}", std::process::id()));
         if let Err(error) = fs::create_dir(&dir) {
-            super::skip(test, &format!("no control group can be made in {ROOT}: {error}"));
+            super::skip(&format!("no control group can be made in {ROOT}: {error}"));
             return None;
         }
         Some(Self { dir })

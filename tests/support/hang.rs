@@ -1,12 +1,29 @@
 //! A process that hangs: unlike a stopped one, SIGCONT does not wake it.
 
 use std::marker::PhantomData;
-use std::ptr;
+use std::sync::LazyLock;
+use std::{io, ptr};
 
 use nix::libc;
 
 use super::proc::Process;
 use super::wait::{SOON, wait_until};
+
+/// Whether tests can make a process hang. If not, reports the test as skipped.
+pub(crate) fn possible() -> bool {
+    static POSSIBLE: LazyLock<bool> = LazyLock::new(|| {
+        let probe = super::Run::of("sleep", ["60"]).spawn();
+        let is_traced = trace(libc::PTRACE_SEIZE, probe.pid()).is_ok();
+        drop(probe);
+        is_traced
+    });
+    // The probe must not wait for its turn while other tests wait for the probe.
+    super::lanes::enter();
+    if !*POSSIBLE {
+        super::skip("ptrace(2) is forbidden here");
+    }
+    *POSSIBLE
+}
 
 /// A process that runs no code until this is dropped. No signal affects it except SIGKILL.
 ///
@@ -20,8 +37,9 @@ impl Hung {
     /// Makes `process`, a descendant of the test, hang.
     pub(crate) fn new(process: &Process) -> Self {
         let pid = process.pid;
-        trace(libc::PTRACE_SEIZE, pid);
-        trace(libc::PTRACE_INTERRUPT, pid);
+        for request in [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT] {
+            trace(request, pid).expect("a test that has asked hang::possible");
+        }
         let hung = Self { pid, not_send: PhantomData };
         wait_until("the process hangs", SOON, || hung.changed() || process.state() == 't');
         hung
@@ -48,8 +66,8 @@ impl Drop for Hung {
     }
 }
 
-fn trace(request: libc::c_uint, pid: i32) {
+fn trace(request: libc::c_uint, pid: i32) -> io::Result<()> {
     // SAFETY: neither request touches memory of this process.
     let done = unsafe { libc::ptrace(request, pid, ptr::null_mut::<u8>(), ptr::null_mut::<u8>()) };
-    assert_eq!(done, 0, "ptrace of {pid}: {}", std::io::Error::last_os_error());
+    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

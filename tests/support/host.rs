@@ -11,13 +11,13 @@ use nix::libc;
 
 nix::ioctl_write_ptr_bad!(set_interface_flags, libc::SIOCSIFFLAGS, libc::ifreq);
 
-/// Whether tests can create network namespaces. If not, reports `test` as skipped.
-pub(crate) fn possible(test: &str) -> bool {
+/// Whether tests can create network namespaces. If not, reports the test as skipped.
+pub(crate) fn possible() -> bool {
     static POSSIBLE: OnceLock<bool> = OnceLock::new();
     let possible = *POSSIBLE
         .get_or_init(|| thread::spawn(enter_new_network).join().is_ok_and(|entered| entered.is_ok()));
     if !possible {
-        super::skip(test, "only root (also `unshare --map-root-user`) can make a network here");
+        super::skip("only root (also `unshare --map-root-user`) can make a network here");
     }
     possible
 }

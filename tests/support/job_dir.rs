@@ -22,8 +22,7 @@ pub(crate) struct JobDir {
 
 impl JobDir {
     pub(crate) fn new() -> Self {
-        let dir = tempfile::Builder::new().prefix("redlock-job-").tempdir();
-        Self { dir: dir.expect("a temporary directory") }
+        Self { dir: super::scratch::dir() }
     }
 
     /// Jobs must be started in this directory.
@@ -34,16 +33,6 @@ impl JobDir {
     /// Writes the file `name` in the directory.
     pub(crate) fn script(&self, name: &str, text: &str) {
         fs::write(self.path().join(name), text).expect("a file");
-    }
-
-    /// A copy of the program under test that every user can execute: the target directory may lie in root's home.
-    pub(crate) fn world_executable_copy(&self) -> String {
-        let copy = self.path().join("redlock-run");
-        // If this process wrote the copy, a fork in another thread could keep it open, and executing it would fail.
-        let mut install = std::process::Command::new("install");
-        let status = install.args(["-m", "755", super::run::PROGRAM]).arg(&copy).status();
-        assert!(status.is_ok_and(|status| status.success()), "cannot copy the program");
-        copy.display().to_string()
     }
 
     /// Whether a job has written something into the file `name`.

@@ -51,23 +51,40 @@ pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
     run
 }
 
-/// Returns the outcome of a run whose lease is so short that a machine stall of `stall` can make it expire.
-/// Retries up to ten times if the run lost its lock (79) and the machine stalled for that long.
-pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Outcome {
-    for _ in 0..10 {
+/// Returns the outcome of a run whose lease is so short that a machine stall of `stall` can make it expire. The run is
+/// repeated if it has lost its lock (79) and the machine stalled for that long. See [`stalls::until_conclusive`].
+pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Option<Outcome> {
+    stalls::until_conclusive(|| {
         let started = Instant::now();
-        let outcome = run();
-        if outcome.code() != Some(79) || stalls::since(started) < stall {
-            return outcome;
-        }
-    }
-    run()
+        Some(run()).filter(|outcome| outcome.code() != Some(79) || stalls::since(started) < stall)
+    })
 }
 
 /// The maximum number of waits that a waiter can begin within `length`. Each lasts at least 0.75 s, unless a
 /// wake-up ends it.
 pub(crate) fn max_waits_in(length: Duration) -> u64 {
     u64::try_from(length.as_millis() / 750).expect("a short time") + 1
+}
+
+/// A waiter whose job starts this soon after [`await_new_wait`] was woken, because its wait lasts at least 0.75 s.
+pub(crate) const WOKEN_WITHIN: Duration = Duration::from_millis(700);
+
+/// Waits until a waiter on one of `servers` begins another BLPOP, other than its short first one. Returns a moment before
+/// that BLPOP began.
+#[track_caller]
+pub(crate) fn await_new_wait(servers: &[Server]) -> Instant {
+    let waits = || servers.iter().map(|server| server.redis.calls("blpop")).sum::<u64>();
+    let mut before = Instant::now();
+    let known = waits().max(1);
+    wait_until("the waiter begins another BLPOP", SOON, || {
+        let now = Instant::now();
+        let has_begun = waits() > known;
+        if !has_begun {
+            before = now;
+        }
+        has_begun
+    });
+    before
 }
 
 /// Lets the test decide when a job continues: the job waits for a file to appear.

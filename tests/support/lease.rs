@@ -39,15 +39,17 @@ pub(crate) fn last_seen_alive(processes: &[Process]) -> SystemTime {
 /// a fortieth.
 const KILL_MARGIN: Duration = Duration::from_millis(107);
 
-/// Asserts that all `processes` die before `end`, allowing for the time that the machine stalled.
+/// Asserts that all `processes` die before `end`. See [`stalls::assert_in_time`].
 #[track_caller]
 pub(crate) fn assert_dead_before(end: SystemTime, processes: &[Process]) {
     stalls::watch();
     let alive = last_seen_alive(processes);
     let Ok(late) = alive.duration_since(end) else { return };
-    let stalled = stalls::between(end - KILL_MARGIN, alive);
-    println!("a process of the job lived {late:?} too long; the machine stalled for {stalled:?}");
-    assert!(late <= stalled, "a process of the job lived {late:?} too long");
+    stalls::assert_in_time(
+        "a process of the job outlived the lease",
+        late,
+        stalls::between(end - KILL_MARGIN, alive),
+    );
 }
 
 /// Waits until all of `processes` are dead, and asserts that the lock was held until then.

@@ -18,6 +18,7 @@ pub(crate) mod hang;
 pub(crate) mod host;
 pub(crate) mod job_dir;
 pub(crate) mod jobs;
+pub(crate) mod lanes;
 pub(crate) mod lease;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod moment;
@@ -38,6 +39,7 @@ pub(crate) mod resp;
 pub(crate) mod rng;
 pub(crate) mod run;
 pub(crate) mod running;
+pub(crate) mod scratch;
 pub(crate) mod sentinels;
 pub(crate) mod server;
 mod signals;
@@ -48,6 +50,8 @@ pub(crate) mod wait;
 
 pub(crate) use client::Client;
 pub(crate) use job_dir::JobDir;
+#[allow(unused_imports)] // Not used by the other test programs.
+pub(crate) use lanes::{crowd, in_parallel};
 pub(crate) use outcome::Outcome;
 pub(crate) use proc::Process;
 pub(crate) use proxy::Proxy;
@@ -57,18 +61,6 @@ pub(crate) use running::Running;
 pub(crate) use server::Server;
 pub(crate) use skipped::skip;
 pub(crate) use wait::wait_until;
-
-/// Runs `count` independent trials, five at a time since they mostly wait. Each trial gets its number.
-#[allow(dead_code)] // Not used by the trials and chaos programs.
-pub(crate) fn in_parallel(count: u32, trial: impl Fn(u32) + Sync) {
-    const THREADS: u32 = 5;
-    std::thread::scope(|scope| {
-        for first in 0..THREADS.min(count) {
-            let trial = &trial;
-            scope.spawn(move || (first..count).step_by(THREADS as usize).for_each(trial));
-        }
-    });
-}
 
 /// How often to repeat a trial: `REDLOCK_TRIALS`, or `default`.
 #[allow(dead_code)] // Not used by the trials program, which has its own count.
@@ -82,7 +74,7 @@ pub(crate) fn trials(default: u32) -> u32 {
 pub(crate) fn slow_tests_are_wanted() -> bool {
     let are_wanted = std::env::var_os("REDLOCK_SLOW").is_some();
     if !are_wanted {
-        skip("a test", "only `make test-slow` runs it");
+        skip("only `make test-slow` runs it");
     }
     are_wanted
 }

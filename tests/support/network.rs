@@ -18,13 +18,13 @@ pub(crate) struct Network {
     hosts: Vec<File>,
 }
 
-/// Whether tests can create such a network. If not, reports `test` as skipped.
-pub(crate) fn possible(test: &str) -> bool {
+/// Whether tests can create such a network. If not, reports the test as skipped.
+pub(crate) fn possible() -> bool {
     let has_ip = Command::new("ip").arg("-V").output().is_ok();
     if !has_ip {
-        super::skip(test, "there is no ip(8): install iproute2");
+        super::skip("there is no ip(8): install iproute2");
     }
-    has_ip && host::possible(test)
+    has_ip && host::possible()
 }
 
 impl Network {

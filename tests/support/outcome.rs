@@ -109,16 +109,11 @@ impl Outcome {
         self.status.core_dumped()
     }
 
-    /// Whether the run took at most `limit`, not counting machine stalls.
-    pub(crate) fn is_within(&self, limit: Duration) -> bool {
-        self.took <= limit + stalls::since(self.started)
-    }
-
-    /// Asserts that the run took at most `limit`, not counting machine stalls.
+    /// Asserts that the run took at most `limit`. See [`stalls::assert_in_time`].
     #[track_caller]
     pub(crate) fn within(self, limit: Duration) -> Self {
-        let stalled = stalls::since(self.started);
-        self.check(self.is_within(limit), &format!("at most {limit:?} plus {stalled:?} of stalls"));
+        let what = format!("{} printed {:?} and took {:?}", self.command, self.stderr_text(), self.took);
+        stalls::assert_in_time(&what, self.took.saturating_sub(limit), stalls::since(self.started));
         self
     }
 

@@ -50,7 +50,12 @@ pub(crate) fn is_selected(name: &str, args: &[&str]) -> bool {
     }
     let mut filters = args.iter().filter(|word| !word.starts_with('-')).peekable();
     let all = filters.peek().is_none();
-    all || filters.any(|filter| name.contains(filter))
+    let is_selected = all || filters.any(|filter| name.contains(filter));
+    if is_selected {
+        // `scripts/test` counts the program as one test.
+        println!("running the test program {name}");
+    }
+    is_selected
 }
 
 static STOP: AtomicBool = AtomicBool::new(false);

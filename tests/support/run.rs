@@ -7,6 +7,7 @@ use std::io::{Seek as _, SeekFrom, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -15,13 +16,7 @@ use super::old_docker::forbid_clone3;
 use super::outcome::Outcome;
 use super::running::Running;
 use super::server::Server;
-use super::stalls;
-
-/// The program under test. `make test-built` names the optimised one.
-pub(crate) const PROGRAM: &str = match option_env!("REDLOCK_RUN_BUILT") {
-    Some(built) => built,
-    None => env!("CARGO_BIN_EXE_redlock-run"),
-};
+use super::{lanes, scratch, stalls};
 
 /// Every process of a run inherits this variable, which identifies leftover processes.
 const MARKER: &str = "TEST_RUN_MARK";
@@ -43,11 +38,12 @@ impl Run {
 
     /// A run without `REDLOCK_RUN_URL`.
     pub(crate) fn without_url<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Self {
-        Self::of(PROGRAM, args)
+        Self::of(scratch::program(), args)
     }
 
     /// A run of any program, in the same clean environment.
     pub(crate) fn of<A: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: impl IntoIterator<Item = A>) -> Self {
+        lanes::enter();
         let marker = new_marker();
         // To search another PATH, `Command` would fork this large process, which takes longer than most runs.
         let path = program.as_ref().to_str().filter(|name| !name.contains('/')).and_then(in_path);
@@ -59,6 +55,7 @@ impl Run {
             .env("PATH", path_with_the_program())
             // Ignore the host's settings file.
             .env("REDLOCK_RUN_CONFIG", "/dev/null")
+            .env("TZ", zone_at_noon())
             .env(MARKER, &marker)
             .stdin(Stdio::null());
         let marker = format!("{MARKER}={marker}");
@@ -79,7 +76,7 @@ impl Run {
 
     /// Gives it `bytes` on standard input.
     pub(crate) fn stdin_bytes(mut self, bytes: &[u8]) -> Self {
-        let mut file = tempfile::tempfile().expect("a file for stdin");
+        let mut file = scratch::file();
         file.write_all(bytes).expect("stdin to be written");
         file.seek(SeekFrom::Start(0)).expect("stdin to be rewound");
         self.command.stdin(file);
@@ -107,7 +104,7 @@ impl Run {
     /// Starts it, with stdout and stderr going to files that can be read meanwhile.
     #[track_caller]
     pub(crate) fn spawn(self) -> Running {
-        let stderr = output_file();
+        let stderr = scratch::file();
         let shared = stderr.try_clone().expect("a second handle");
         self.spawn_with_stderr(shared.into(), stderr)
     }
@@ -115,7 +112,7 @@ impl Run {
     /// Starts the run with a custom `stderr`. Assertions on stderr read the file `captured` instead.
     #[track_caller]
     pub(crate) fn spawn_with_stderr(mut self, stderr: Stdio, captured: File) -> Running {
-        let stdout = output_file();
+        let stdout = scratch::file();
         let shared = stdout.try_clone().expect("a second handle");
         self.command.stdout(shared).stderr(stderr);
         stalls::watch();
@@ -148,13 +145,19 @@ impl Run {
     }
 }
 
-fn output_file() -> File {
-    tempfile::tempfile().expect("a file for output")
+/// A value for `TZ` in which the tests began between 12:00 and 13:00. So neither the machine's zone nor midnight changes
+/// what a run calls "today".
+pub(crate) fn zone_at_noon() -> &'static str {
+    static ZONE: LazyLock<String> = LazyLock::new(|| {
+        let hour = jiff::Timestamp::now().as_second() / 3600 % 24;
+        format!("NOON{}", hour - 12)
+    });
+    &ZONE
 }
 
 /// PATH with the program's directory first, so that jobs can call `redlock-run`.
 pub(crate) fn path_with_the_program() -> String {
-    let folder = Path::new(PROGRAM).parent().expect("a directory");
+    let folder = Path::new(scratch::program()).parent().expect("a directory");
     let path = std::env::var("PATH").expect("PATH is set");
     format!("{}:{path}", folder.display())
 }

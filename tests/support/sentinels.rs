@@ -92,7 +92,7 @@ impl SentinelGroup {
                 .iter()
                 .all(|replica| replica.redis.query::<String>(&["INFO"]).contains("master_link_status:up"))
         });
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = super::scratch::dir();
         let mut settings = format!(
             "bind 127.0.0.1\nsentinel monitor {MASTER} 127.0.0.1 {port} 2\n\
              sentinel down-after-milliseconds {MASTER} 3000\nsentinel failover-timeout {MASTER} 4000\n"

@@ -86,7 +86,7 @@ impl Server {
     }
 
     fn launch(program: PathBuf, port: Option<u16>, args: &[&str], password: Option<String>) -> Self {
-        let dir = tempfile::Builder::new().prefix("redlock-test-").tempdir().expect("a temporary directory");
+        let dir = super::scratch::dir();
         let args: Vec<String> = args.iter().map(ToString::to_string).collect();
         let child = spawn(&program, dir.path(), port, &args);
         let url = format!("unix://{}", socket_in(dir.path()).display());
@@ -214,19 +214,22 @@ fn spawn(program: &Path, dir: &Path, port: Option<u16>, args: &[String]) -> Chil
 ///
 /// setpriv(1) arranges that without a fork of this large process, which costs more than the server's start. It cannot
 /// give the server another name, though, which Debian's `redis-check-rdb` needs.
+///
+/// The server has a process group of its own. When the tests' group is orphaned, as in `nohup make test &`, the kernel
+/// sends it CONT, which would resume a server that a test has stopped.
 pub(super) fn dying_with_this_thread(program: &Path) -> Command {
     static HAS_SETPRIV: LazyLock<bool> =
         LazyLock::new(|| setpriv("true".as_ref()).output().is_ok_and(|ended| ended.status.success()));
     fn setpriv(program: &Path) -> Command {
         let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL"]).arg(program);
+        command.args(["--pdeathsig", "KILL"]).arg(program).process_group(0);
         command
     }
     if *HAS_SETPRIV && program.as_os_str().as_encoded_bytes().ends_with(b"-server") {
         return setpriv(program);
     }
     let mut command = Command::new(program);
-    command.arg0("redis-server");
+    command.arg0("redis-server").process_group(0);
     // SAFETY: between fork and exec only prctl(2) is called, which is async-signal-safe and
     // allocates nothing.
     unsafe {
@@ -235,11 +238,11 @@ pub(super) fn dying_with_this_thread(program: &Path) -> Command {
     command
 }
 
-/// Whether the server is newer than Redis 6, which cannot be put into `state`. If not, reports `test` as skipped.
-pub(crate) fn has(test: &str, state: &str) -> bool {
+/// Whether the server is newer than Redis 6, which cannot be put into `state`. If not, reports the test as skipped.
+pub(crate) fn has(state: &str) -> bool {
     let old = Flavour::tested() < Flavour::Redis7;
     if old {
-        super::skip(test, &format!("a server before Redis 7 cannot be made to {state}"));
+        super::skip(&format!("a server before Redis 7 cannot be made to {state}"));
     }
     !old
 }

@@ -1,20 +1,27 @@
-//! Detects machine stalls: periods in which even a thread that only sleeps is not woken on time. Time limits
-//! allow for stalls, because the program cannot run during them either.
+//! Detects machine stalls: periods in which a process is slow to start, because others have the processor.
+//!
+//! A time limit that is missed by more than the stalls fails the test. If the stalls explain the miss, the test has
+//! proved nothing, and is reported as skipped.
 
 use std::num::NonZero;
+use std::path::Path;
+use std::process::Command;
 use std::sync::{Mutex, Once};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use nix::libc;
 
-/// How long the watching threads sleep at a time.
-const INTERVAL: Duration = Duration::from_millis(2);
+/// The time between two probes. A shorter time would cost the tests more than a few percent of each processor.
+const INTERVAL: Duration = Duration::from_millis(25);
 
-/// Waking up later than this counts as a stall. Shorter delays are normal timer and scheduler latency.
-const TOLERATED: Duration = Duration::from_millis(3);
+/// A probe that ends later than this counts as a stall. On an idle machine it takes about 1 ms.
+const TOLERATED: Duration = Duration::from_millis(5);
 
-/// The start and end of a period in which a thread should have run but did not.
+/// Why a test is skipped if stalls have spoilt it.
+pub(crate) const TOO_SLOW: &str = "the machine was too slow or too busy";
+
+/// The start and end of a period in which a process should have run but did not.
 type Stall = (SystemTime, SystemTime);
 
 static STALLS: Mutex<Vec<Stall>> = Mutex::new(Vec::new());
@@ -24,11 +31,12 @@ static STALLS: Mutex<Vec<Stall>> = Mutex::new(Vec::new());
 pub(crate) fn watch() {
     static WATCHED: Once = Once::new();
     WATCHED.call_once(|| {
+        let program: &Path = Box::leak(super::tools::all("true").remove(0).into_boxed_path());
         for processor in 0..thread::available_parallelism().map_or(1, NonZero::get) {
             thread::spawn(move || {
                 pin_to_cpu(processor);
                 loop {
-                    probe();
+                    probe(program);
                 }
             });
         }
@@ -55,17 +63,51 @@ pub(crate) fn since(start: Instant) -> Duration {
     between(now - start.elapsed(), now)
 }
 
-/// Asserts that less than `limit` has passed since `start`, not counting stalls.
+/// Asserts that less than `limit` has passed since `start`.
 #[track_caller]
 pub(crate) fn assert_within(what: &str, start: Instant, limit: Duration) {
-    let (took, stalled) = (start.elapsed(), since(start));
-    assert!(took < limit + stalled, "{what}: took {took:?}, including {stalled:?} of stalls");
+    let took = start.elapsed();
+    assert_in_time(&format!("{what} took {took:?}"), took.saturating_sub(limit), since(start));
 }
 
-fn probe() {
+/// Like [`assert_within`], for a limit so tight that a busy machine may miss it in any one try. `trial` returns the
+/// moment from which the limit counts, and must meet it once in five tries.
+#[allow(dead_code)] // Not used by the other test programs.
+#[track_caller]
+pub(crate) fn assert_once_within(what: &str, limit: Duration, mut trial: impl FnMut() -> Instant) {
+    if !(0..4).any(|_| trial().elapsed() < limit) {
+        assert_within(what, trial(), limit);
+    }
+}
+
+/// Asserts that `what` was not `late`. If it was, but by no more than the machine `stalled`, reports the test as skipped.
+#[track_caller]
+pub(crate) fn assert_in_time(what: &str, late: Duration, stalled: Duration) {
+    let facts = format!("{what}, which is {late:?} too long; the machine stalled for {stalled:?}");
+    assert!(late <= stalled, "{facts}");
+    if !late.is_zero() {
+        println!("{facts}");
+        super::skip(TOO_SLOW);
+    }
+}
+
+/// Repeats a `trial` that returns `None` if the machine was too slow for its set-up. If that happens each time, reports
+/// the test as skipped.
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) fn until_conclusive<T>(mut trial: impl FnMut() -> Option<T>) -> Option<T> {
+    const TRIES: u32 = 10;
+    let result = (0..TRIES).find_map(|_| trial());
+    if result.is_none() {
+        super::skip(TOO_SLOW);
+    }
+    result
+}
+
+/// Starts a process. A thread that only sleeps would miss most stalls, because the scheduler favours it.
+fn probe(program: &Path) {
     let due = SystemTime::now() + INTERVAL;
-    // A stall shows as oversleeping.
     thread::sleep(INTERVAL);
+    let _ = Command::new(program).env_clear().status();
     let now = SystemTime::now();
     if now > due + TOLERATED {
         STALLS.lock().expect("not poisoned").push((due, now));

@@ -155,7 +155,7 @@ fn containers_migrate_one_at_a_time_and_all_start() {
 
 #[test]
 fn a_worker_pauses_after_a_task_that_failed() {
-    if tools::find("a_worker_pauses_after_a_task_that_failed", "redis-cli").is_none() {
+    if tools::find("redis-cli").is_none() {
         return;
     }
     let server = Server::start_on_port(&[]);
@@ -173,7 +173,7 @@ fn a_worker_pauses_after_a_task_that_failed() {
 
 #[test]
 fn a_worker_logs_in_with_a_password_and_stops_when_it_is_refused() {
-    if tools::find("a_worker_logs_in_with_a_password_and_stops_when_it_is_refused", "redis-cli").is_none() {
+    if tools::find("redis-cli").is_none() {
         return;
     }
     let server = Server::start_on_port_with_password(&["--requirepass", "first"], Some("first"));
@@ -197,8 +197,7 @@ fn a_worker_logs_in_with_a_password_and_stops_when_it_is_refused() {
 /// In a zone with daylight saving time, systemd would start nothing for an hour each autumn.
 #[test]
 fn the_timer_fires_at_each_tick_when_daylight_saving_time_ends() {
-    if tools::find("the_timer_fires_at_each_tick_when_daylight_saving_time_ends", "systemd-analyze").is_none()
-    {
+    if tools::find("systemd-analyze").is_none() {
         return;
     }
     let calendar = text_after("systemd/report.timer", "OnCalendar=");
@@ -210,7 +209,7 @@ fn the_timer_fires_at_each_tick_when_daylight_saving_time_ends() {
 
 #[test]
 fn systemd_accepts_the_units() {
-    if tools::find("systemd_accepts_the_units", "systemd-analyze").is_none() {
+    if tools::find("systemd-analyze").is_none() {
         return;
     }
     let dir = JobDir::new();

@@ -327,7 +327,7 @@ fn an_interrupted_tick_moves_the_due_tick_by_one() {
 #[test]
 fn the_zone_is_stored_with_its_rule_so_that_status_needs_no_zone_data() {
     if !std::path::Path::new("/usr/share/zoneinfo/Europe/Berlin").exists() {
-        return crate::support::skip("the_zone_is_stored_with_its_rule", "zones by name need tzdata");
+        return crate::support::skip("zones by name need tzdata");
     }
     let fleet = Fleet::new(1);
     let line = ["-q", "-k", KEY, "--schedule", "CRON_TZ=Europe/Berlin 0 3 * * *", "true"];

@@ -47,7 +47,7 @@ const FRESH: (&str, &str) =
 /// is its name, followed by its lock or instance if it has one.
 #[track_caller]
 fn assert_alerts(series: &[(&str, &str)], firing: &[(&str, &[&str])]) {
-    let Some(promtool) = downloads::promtool("the alert rules") else { return };
+    let Some(promtool) = downloads::promtool() else { return };
     let series: Vec<_> =
         series.iter().map(|(name, values)| json!({"series": name, "values": values})).collect();
     let sample = |alert: &&str| {

@@ -22,7 +22,7 @@ echo "$1"
 
 #[test]
 fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
-    if tools::find("the queue", "redis-cli").is_none() {
+    if tools::find("redis-cli").is_none() {
         return;
     }
     let server = Server::start_on_port(&[]);

@@ -23,7 +23,7 @@ impl Sentinels {
         // A Sentinel that has missed a replica looks again only after ten seconds.
         let info = || servers[0].redis.query::<String>(&["INFO", "replication"]);
         happens(|| info().matches("state=online").count() == servers.len() - 1);
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = crate::support::scratch::dir();
         let settings = format!(
             "bind 127.0.0.1\nsentinel monitor {MASTER} 127.0.0.1 {port} 2\n\
              sentinel down-after-milliseconds {MASTER} {FAILOVER_TIMEOUT}\nsentinel failover-timeout {MASTER} 2000\n"

@@ -25,7 +25,7 @@ const MISTAKES: &str = r#"exec 2>&1
 
 #[test]
 fn troubleshooting_quotes_real_messages() {
-    if tools::find("troubleshooting_quotes_real_messages", "redis-cli").is_none() {
+    if tools::find("redis-cli").is_none() {
         return;
     }
     let mut reader = Reader::new();

@@ -42,9 +42,9 @@ struct Site {
 
 impl Site {
     /// web1 leads the daemon, and web2 stands by. `host` is the name or address in their URL.
-    fn start(test: &str, host: &str) -> Option<Self> {
-        tools::find(test, "redis-cli")?;
-        tools::find(test, "flock")?;
+    fn start(host: &str) -> Option<Self> {
+        tools::find("redis-cli")?;
+        tools::find("flock")?;
         if !Flavour::Redis7.needed_to("hand over with FAILOVER") {
             return None;
         }
@@ -188,8 +188,8 @@ fn steps(headings: &[&str]) -> Vec<String> {
     headings.iter().map(first_block).collect::<String>().lines().map(Into::into).collect()
 }
 
-fn move_to_another_url(test: &str, steps: &[String], late_code: i32) {
-    let Some(mut site) = Site::start(test, OLD) else { return };
+fn move_to_another_url(steps: &[String], late_code: i32) {
+    let Some(mut site) = Site::start(OLD) else { return };
     // Some of these runs wait at the old URL for ever. They stay alive, to show that they start nothing.
     let _runs = site.follow(steps);
     site.assert_moved(2, late_code);
@@ -199,7 +199,7 @@ fn move_to_another_url(test: &str, steps: &[String], late_code: i32) {
 fn jobs_keep_running_if_the_url_stays_the_same() {
     // The label is too long for DNS, so only the `getent` of the test answers.
     let name = format!("{}.invalid", "r".repeat(64));
-    let Some(mut site) = Site::start("jobs_keep_running_if_the_url_stays_the_same", &name) else { return };
+    let Some(mut site) = Site::start(&name) else { return };
     let runs = site.follow(&steps(&["Move to another Redis", "If the URL stays the same"]));
     stays("the leader keeps its lock", DAEMON_TTL, || site.daemons[0].status().is_none());
     site.let_finish("nightly");
@@ -212,7 +212,7 @@ fn jobs_keep_running_if_the_url_stays_the_same() {
 #[test]
 fn nothing_runs_twice_if_the_url_changes() {
     let steps = steps(&["Move to another Redis", "If the URL changes"]);
-    move_to_another_url("nothing_runs_twice_if_the_url_changes", &steps, 0);
+    move_to_another_url(&steps, 0);
 }
 
 #[test]
@@ -221,21 +221,20 @@ fn nothing_runs_twice_without_the_command_failover() {
     let mut steps = steps(&["Move to another Redis", "If the URL changes"]);
     let failover = steps.iter().position(|line| line.contains("FAILOVER")).expect("a step");
     steps.splice(failover..=failover, instead.lines().map(Into::into));
-    move_to_another_url("nothing_runs_twice_without_the_command_failover", &steps, 0);
+    move_to_another_url(&steps, 0);
 }
 
 #[test]
 fn nothing_runs_twice_on_an_empty_server() {
     let steps = steps(&["If the new server cannot copy the old one"]);
     // The tick is done, but by `true`, which is another command.
-    move_to_another_url("nothing_runs_twice_on_an_empty_server", &steps, 78);
+    move_to_another_url(&steps, 78);
 }
 
 /// The manual warns of this. It also shows that the other tests would notice an overlap and a repeated tick.
 #[test]
 fn only_changing_the_url_gives_two_leaders_and_repeats_a_tick() {
-    let test = "only_changing_the_url_gives_two_leaders_and_repeats_a_tick";
-    let Some(mut site) = Site::start(test, OLD) else { return };
+    let Some(mut site) = Site::start(OLD) else { return };
     let mut steps = steps(&["If the URL changes"]);
     steps.retain(|line| line.contains("redlock-run.conf"));
     site.let_finish("nightly");

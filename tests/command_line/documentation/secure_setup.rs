@@ -23,7 +23,7 @@ const EVERY_SUBCOMMAND: &str = r#"
 
 #[test]
 fn everything_works_with_the_complete_setup() {
-    let Some(files) = Certificates::make("everything_works_with_the_complete_setup") else { return };
+    let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &["--appendonly", "yes"]);
     let (text, dir) = (page("docs/tls-and-acl.md"), JobDir::new());
     let user = text.lines().find(|line| line.starts_with("ACL SETUSER jobs ")).expect("the user");

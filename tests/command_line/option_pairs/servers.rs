@@ -26,8 +26,8 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) fn start(test: &str) -> Option<Self> {
-        let files = Certificates::make(test)?;
+    pub(super) fn start() -> Option<Self> {
+        let files = Certificates::make()?;
         for (name, password) in [("password", PASSWORD), ("wrong-password", "wrong")] {
             fs::write(files.file(name), password).expect("a file");
         }

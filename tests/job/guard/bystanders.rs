@@ -129,7 +129,7 @@ fn orphans_of_inherited_children_are_never_signalled() {
 /// namespace, where it can choose the next pid.
 #[test]
 fn a_process_that_reuses_a_pid_of_the_job_is_never_signalled() {
-    if !container::possible("a_process_that_reuses_a_pid_of_the_job_is_never_signalled") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();
@@ -161,7 +161,7 @@ fn a_process_that_reuses_a_pid_of_the_job_is_never_signalled() {
 /// must not be reused while the group may still be signalled.
 #[test]
 fn a_dead_leaders_pid_is_not_reused_until_its_group_has_ended() {
-    if !container::possible("a_dead_leaders_pid_is_not_reused_until_its_group_has_ended") {
+    if !container::possible() {
         return;
     }
     let server = Server::start();

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal::{self, SIGCONT, SIGKILL, SIGSTOP};
 use super::{
     PRINTS_BYE_ON_TERM, RENEWAL_INTERVAL, TREE, TREE_SIZE, TTL, assert_no_job_left, start_tree, stop,
 };
-use crate::support::hang::Hung;
+use crate::support::hang::{self, Hung};
 use crate::support::job_dir::{BYSTANDER, guard_of, untouched};
 use crate::support::jobs::{Gate, KEY, sh};
 use crate::support::lease::{assert_dead_before, end_of_lease};
@@ -173,6 +173,9 @@ fn the_job_is_ended_when_all_processes_resume_after_the_lease() {
 /// Simulates a suspended machine. On resume the deadline is long past, but no KILL has been sent yet.
 #[test]
 fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
+    if !hang::possible() {
+        return;
+    }
     let server = Server::start();
     let dir = JobDir::new();
     let (mut run, tree) = start_tree(&server, &dir, &["--ttl", TTL], TREE);
@@ -192,6 +195,9 @@ fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
 
 #[test]
 fn the_wrapper_kills_the_job_if_the_guard_hangs_at_the_deadline() {
+    if !hang::possible() {
+        return;
+    }
     let server = Server::start();
     let dir = JobDir::new();
     let (mut run, tree) = start_tree(&server, &dir, &["--ttl", TTL], TREE);
@@ -211,6 +217,9 @@ fn the_wrapper_kills_the_job_if_the_guard_hangs_at_the_deadline() {
 /// be recognised as the job's only while it is below the guard.
 #[test]
 fn with_a_hung_guard_the_jobs_daemons_die_and_inherited_children_survive() {
+    if !hang::possible() {
+        return;
+    }
     let server = Server::start();
     let dir = JobDir::new();
     let line = format!("{BYSTANDER} & exec redlock-run --ttl {TTL} --key {KEY} sh -c \"$0\"");

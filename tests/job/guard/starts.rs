@@ -1,16 +1,18 @@
 //! Failures between acquiring the lock and starting the job: no job starts outside its lease, and no process is left
 //! behind.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM, SIGTSTP};
 
 use super::stop;
-use crate::support::hang::Hung;
+use crate::support::hang::{self, Hung};
 use crate::support::job_dir::{guard_of, supervises};
 use crate::support::jobs::{KEY, sh};
 use crate::support::lease::{assert_dead_before, end_of_lease};
+use crate::support::stalls::until_conclusive;
 use crate::support::wait::{SOON, wait_for};
 use crate::support::{
     JobDir, Mode, Process, Proxy, Run, Running, Server, in_parallel, proc, tools, trials, wait_until,
@@ -34,8 +36,7 @@ fn a_waiter_whose_guard_is_killed_reports_it_and_runs_nothing() {
 /// The guard is killed after it has forked the job, just before it leaves the caller's session.
 #[test]
 fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
-    let name = "the_run_exits_71_if_the_guard_is_killed_before_exec";
-    let Some(strace) = tools::find(name, "strace") else { return };
+    let Some(strace) = tools::find("strace").filter(|_| hang::possible()) else { return };
     let server = Server::start();
     let dir = JobDir::new();
     // Delay the guard's setsid() by five seconds. The job waits for it before exec.
@@ -62,8 +63,7 @@ fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
 /// `pkill redlock-guard` sends such a signal: until exec, the job's process has the guard's name.
 #[test]
 fn a_signal_to_the_preforked_process_does_not_affect_the_job() {
-    let name = "a_signal_to_the_preforked_process_does_not_affect_the_job";
-    let Some(strace) = tools::find(name, "strace") else { return };
+    let Some(strace) = tools::find("strace").filter(|_| hang::possible()) else { return };
     in_parallel(2, |number| {
         let server = Server::start();
         let dir = JobDir::new();
@@ -114,10 +114,10 @@ fn stored_token(server: &Server) -> Option<String> {
 }
 
 /// Starts a run behind a proxy that delays replies, and waits until Redis has granted the lock.
-fn start_with_delayed_grant(server: &Server, options: &[&str]) -> (Proxy, Running) {
+fn start_with_delayed_grant(server: &Server, ttl: &str, options: &[&str]) -> (Proxy, Running) {
     let proxy = Proxy::on_socket(server);
     proxy.set(Mode::Delay(Duration::from_secs(3600)));
-    let mut all = vec!["--ttl", "3s", "--command-timeout", "60s"];
+    let mut all = vec!["--ttl", ttl, "--command-timeout", "60s"];
     all.extend(options);
     let run = sh(server, &all, PRINTS_TOKEN_AND_TIME).env("REDLOCK_RUN_URL", proxy.url()).spawn();
     wait_until("the lock is granted", SOON, || server.redis.exists(KEY));
@@ -129,7 +129,7 @@ fn start_with_delayed_grant(server: &Server, options: &[&str]) -> (Proxy, Runnin
 fn a_grant_read_after_the_lease_expired_is_discarded_and_the_run_retries() {
     for options in [&[][..], &["--no-guard"][..]] {
         let server = Server::start();
-        let (proxy, mut run) = start_with_delayed_grant(&server, options);
+        let (proxy, mut run) = start_with_delayed_grant(&server, "3s", options);
         let stale = stored_token(&server).expect("a lock with a token");
         stop(&run.wrapper());
         proxy.set(Mode::Pass);
@@ -147,8 +147,11 @@ fn a_grant_read_after_the_lease_expired_is_discarded_and_the_run_retries() {
 /// The wrapper orders the start and is then stopped. The guard hangs, and reads the order after the lease has expired.
 #[test]
 fn a_start_order_read_after_the_lease_expired_starts_nothing() {
+    if !hang::possible() {
+        return;
+    }
     let server = Server::start();
-    let (proxy, mut run) = start_with_delayed_grant(&server, &[]);
+    let (proxy, mut run) = start_with_delayed_grant(&server, "3s", &[]);
     let guard = guard_of(&run.wrapper());
     let hung = Hung::new(&guard);
     proxy.set(Mode::Pass);
@@ -170,6 +173,9 @@ fn a_start_order_read_after_the_lease_expired_starts_nothing() {
 /// which has to notice the stop and end the job when the lease ends.
 #[test]
 fn a_job_stopped_before_exec_resumes_with_the_run_or_dies_with_the_lease() {
+    if !hang::possible() {
+        return;
+    }
     for lease_expires in [false, true] {
         let server = Server::start();
         let dir = JobDir::new();
@@ -206,33 +212,42 @@ fn a_job_stopped_before_exec_resumes_with_the_run_or_dies_with_the_lease() {
 /// job. The test sleeps because these steps offer no condition to wait for.
 #[test]
 fn a_freeze_at_any_moment_starts_no_job_outside_its_lease() {
+    until_conclusive(|| {
+        let frozen_in_time = AtomicBool::new(false);
+        in_parallel(24, |number| {
+            let options: &[&str] = if number % 3 == 0 { &["--no-guard"] } else { &[] };
+            // On an idle machine, the job starts about 2 ms after the grant has arrived.
+            if freeze_after_the_grant(Duration::from_micros(125) * number, options) {
+                frozen_in_time.store(true, Ordering::Relaxed);
+            }
+        });
+        frozen_in_time.into_inner().then_some(())
+    });
+}
+
+/// Stops the wrapper `delay` after its grant was passed on to it, until the lease has ended. Returns whether the wrapper
+/// was stopped while it had the lock, and before its job had started.
+fn freeze_after_the_grant(delay: Duration, options: &[&str]) -> bool {
     let server = Server::start();
-    for number in 0..40_u32 {
-        let guard_option: &[&str] = if number % 3 == 0 { &["--no-guard"] } else { &[] };
-        let options = [&["--ttl", "200ms"][..], guard_option].concat();
-        let mut run = sh(&server, &options, PRINTS_TOKEN_AND_TIME).spawn();
-        // The trials cover 15 ms, enough for a run on an idle machine to spawn its job.
-        thread::sleep(Duration::from_micros(375) * number);
-        run.signal(SIGSTOP);
-        let lock = server.redis.try_query::<Option<String>>(&["GET", KEY]).expect("a reply");
-        let granted = lock.map(|_| (stored_token(&server), end_of_lease(&server)));
-        wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
-        run.signal(SIGCONT);
-        let outcome = run.finish();
-        let stdout = outcome.stdout_text();
-        if let (Some((Some(token), end)), Some((job_token, started_at))) =
-            (granted, stdout.trim().split_once(' '))
-        {
-            let started_at =
-                SystemTime::UNIX_EPOCH + Duration::from_nanos(started_at.parse().expect("nanoseconds"));
-            let outside = job_token == token && started_at >= end;
-            outcome.check(!outside, "no job that starts outside its lease");
-        }
-        outcome.check(!outcome.stderr_text().contains("pid 0"), "no pid for a job that has not started");
-        let code = outcome.code();
-        // 0 if the job finished; 79 if the lease expired before or while it ran.
-        outcome.check(code == Some(0) || code == Some(79), "0 or 79");
-    }
+    let (proxy, mut run) = start_with_delayed_grant(&server, "1s", options);
+    let wrapper = run.wrapper();
+    proxy.set(Mode::Pass);
+    thread::sleep(delay);
+    wrapper.signal(SIGSTOP);
+    let granted = stored_token(&server).map(|token| (token, end_of_lease(&server)));
+    wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
+    wrapper.signal(SIGCONT);
+    let outcome = run.finish();
+    outcome.check(!outcome.stderr_text().contains("pid 0"), "no pid for a job that has not started");
+    // 0 if the job finished; 79 if the lease expired before or while it ran.
+    outcome.check(matches!(outcome.code(), Some(0 | 79)), "0 or 79");
+    let Some((token, end)) = granted else { return false };
+    let stdout = outcome.stdout_text();
+    let Some(started_at) = stdout.strip_prefix(&token) else { return true };
+    let started_at =
+        SystemTime::UNIX_EPOCH + Duration::from_nanos(started_at.trim().parse().expect("a time"));
+    outcome.check(started_at < end, "no job that starts outside its lease");
+    false
 }
 
 /// Like [`a_freeze_at_any_moment_starts_no_job_outside_its_lease`], but with KILL.

@@ -6,6 +6,7 @@ use nix::libc;
 use nix::sys::signal::Signal::SIGUSR1;
 
 use super::{SIGNAL_LOGGER, finish_logger, start_logger_without_shell, until_seen, while_wrapper_hangs};
+use crate::support::hang;
 use crate::support::jobs::KEY;
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
@@ -14,7 +15,7 @@ use crate::support::{JobDir, Process, Run, Server, proc, tools, wait_until};
 /// On a hang-up, the kernel sends HUP only to the session leader.
 #[test]
 fn the_job_gets_one_hup_when_the_wrapper_leads_the_session() {
-    let Some(python) = tools::python("the_job_gets_one_hup_when_the_wrapper_leads_the_session") else {
+    let Some(python) = tools::python() else {
         return;
     };
     let server = Server::start();
@@ -30,7 +31,10 @@ fn the_job_gets_one_hup_when_the_wrapper_leads_the_session() {
 /// When the shell dies of HUP, the kernel sends HUP to the whole foreground group.
 #[test]
 fn the_job_gets_one_hup_when_a_shell_leads_the_session() {
-    let Some(python) = tools::python("the_job_gets_one_hup_when_a_shell_leads_the_session") else {
+    if !hang::possible() {
+        return;
+    }
+    let Some(python) = tools::python() else {
         return;
     };
     let server = Server::start();
@@ -51,7 +55,10 @@ fn the_job_gets_one_hup_when_a_shell_leads_the_session() {
 /// with or without redlock-run. They usually merge into one, so this shell waits in between.
 #[test]
 fn a_hup_that_the_shell_forwards_is_not_forwarded_again() {
-    let Some(python) = tools::python("a_hup_that_the_shell_forwards_is_not_forwarded_again") else {
+    if !hang::possible() {
+        return;
+    }
+    let Some(python) = tools::python() else {
         return;
     };
     let direct = shell_hang_up(&python, "", |_, pty| pty.hang_up());

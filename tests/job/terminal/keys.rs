@@ -4,7 +4,7 @@ use nix::libc;
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 
 use super::{SIGNAL_LOGGER, Terminal, finish_logger, start_logger_without_shell, while_wrapper_hangs};
-use crate::support::hang::Hung;
+use crate::support::hang::{self, Hung};
 use crate::support::job_dir::{guard_of, supervises};
 use crate::support::jobs::{COUNTS_SIGNALS, KEY};
 use crate::support::lease::assert_held_until_dead;
@@ -14,7 +14,10 @@ use crate::support::{JobDir, Process, Server, proc, tools, wait_until};
 /// GoogleCloudPlatform/berglas#158, astral-sh/uv#11009: two interrupts for one ^C.
 #[test]
 fn ctrl_c_and_ctrl_backslash_each_reach_the_job_once() {
-    let Some(python) = tools::python("ctrl_c_and_ctrl_backslash_each_reach_the_job_once") else { return };
+    if !hang::possible() {
+        return;
+    }
+    let Some(python) = tools::python() else { return };
     let mut terminal = Terminal::new();
     let wrapper = terminal.start_logger(&python);
     for (key, name) in [("\x03", "SIGINT"), ("\x1c", "SIGQUIT")] {
@@ -27,7 +30,10 @@ fn ctrl_c_and_ctrl_backslash_each_reach_the_job_once() {
 
 #[test]
 fn ctrl_c_reaches_the_job_once_without_a_shell() {
-    let Some(python) = tools::python("ctrl_c_reaches_the_job_once_without_a_shell") else { return };
+    if !hang::possible() {
+        return;
+    }
+    let Some(python) = tools::python() else { return };
     let server = Server::start();
     let dir = JobDir::new();
     let mut pty = start_logger_without_shell(&server, &dir, &python);
@@ -39,7 +45,7 @@ fn ctrl_c_reaches_the_job_once_without_a_shell() {
 
 #[test]
 fn signals_sent_by_a_process_are_forwarded_exactly_once() {
-    let Some(python) = tools::python("signals_sent_by_a_process_are_forwarded_exactly_once") else { return };
+    let Some(python) = tools::python() else { return };
     let mut terminal = Terminal::new();
     let wrapper = terminal.start_logger(&python);
     let signals = [SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, Signal::SIGALRM, Signal::SIGWINCH];
@@ -56,8 +62,7 @@ fn signals_sent_by_a_process_are_forwarded_exactly_once() {
 /// The guard may see the leader die before the wrapper returns from kill(2). strace forces that order.
 #[test]
 fn leftovers_get_the_signal_even_if_the_leader_dies_at_once() {
-    let name = "leftovers_get_the_signal_even_if_the_leader_dies_at_once";
-    let Some(strace) = tools::find(name, "strace") else { return };
+    let Some(strace) = tools::find("strace").filter(|_| hang::possible()) else { return };
     let mut terminal = Terminal::new();
     let delay_kill = format!("{} -f -qq -o /dev/null -e inject=kill:delay_exit=500000", strace.display());
     let job = "redlock-run --kill-after 60s --key job sh -c 'sleep 600; true'";
@@ -83,6 +88,9 @@ fn about_to_start() -> (Terminal, Process, Hung) {
 /// Between the acquisition and the job's start, only the wrapper is in the foreground group.
 #[test]
 fn a_key_pressed_before_the_job_starts_is_not_lost() {
+    if !hang::possible() {
+        return;
+    }
     for (key, shown, status) in [("\x03", "^C", "130"), ("\x1a", "^Z", "148")] {
         let (mut terminal, _, hung) = about_to_start();
         terminal.bash.pty.write(key);
@@ -99,6 +107,9 @@ fn a_key_pressed_before_the_job_starts_is_not_lost() {
 /// The job misses the signal, but has joined the foreground group by the time the wrapper handles it.
 #[test]
 fn a_key_pressed_before_the_fork_and_handled_after_it_is_not_lost() {
+    if !hang::possible() {
+        return;
+    }
     for (key, shown, status) in [("\x03", "^C", "130"), ("\x1a", "^Z", "148")] {
         let (mut terminal, wrapper, guard_hung) = about_to_start();
         let guard = guard_of(&wrapper);
@@ -123,7 +134,7 @@ fn a_key_pressed_before_the_fork_and_handled_after_it_is_not_lost() {
 /// Uses real-time signals, which are queued. Two pending standard signals would merge and hide a duplicate.
 #[test]
 fn no_signal_sent_by_a_process_is_duplicated() {
-    let Some(python) = tools::python("no_signal_sent_by_a_process_is_duplicated") else { return };
+    let Some(python) = tools::python() else { return };
     let mut terminal = Terminal::new();
     terminal.dir.script("queues.py", COUNTS_SIGNALS);
     terminal.bash.type_line(&format!("redlock-run --key job {python} queues.py"));
@@ -204,7 +215,10 @@ fn a_subshell_that_ignores_ctrl_c_is_killed_when_kill_after_expires() {
 
 #[test]
 fn ctrl_c_reaches_the_job_once_when_stdin_is_a_pipe() {
-    let Some(python) = tools::python("ctrl_c_reaches_the_job_once_when_stdin_is_a_pipe") else {
+    if !hang::possible() {
+        return;
+    }
+    let Some(python) = tools::python() else {
         return;
     };
     let mut terminal = Terminal::new();
@@ -219,7 +233,10 @@ fn ctrl_c_reaches_the_job_once_when_stdin_is_a_pipe() {
 
 #[test]
 fn a_change_of_the_window_size_reaches_the_job_once() {
-    let Some(python) = tools::python("a_change_of_the_window_size_reaches_the_job_once") else { return };
+    if !hang::possible() {
+        return;
+    }
+    let Some(python) = tools::python() else { return };
     let mut terminal = Terminal::new();
     let wrapper = terminal.start_logger(&python);
     while_wrapper_hangs(&terminal.dir, &wrapper, "SIGWINCH", || terminal.bash.pty.resize(47, 111));

@@ -6,8 +6,7 @@ use crate::support::{JobDir, Run, Server, tools, wait_until};
 
 #[test]
 fn keys_and_job_control_work_in_tmux() {
-    let test = "keys_and_job_control_work_in_tmux";
-    let (Some(python), Some(_)) = (tools::python(test), tools::find(test, "tmux")) else { return };
+    let (Some(python), Some(_)) = (tools::python(), tools::find("tmux")) else { return };
     let server = Server::start();
     let dir = JobDir::new();
     dir.script("counts.py", SIGNAL_LOGGER);

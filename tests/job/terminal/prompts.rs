@@ -40,7 +40,7 @@ impl Terminal {
 /// anomalyco/sst#6497, tofuutils/tenv#277: sudo, ssh and psql stopped at their password prompts.
 #[test]
 fn a_password_prompt_on_the_terminal_works() {
-    let Some(python) = tools::python("a_password_prompt_on_the_terminal_works") else { return };
+    let Some(python) = tools::python() else { return };
     let mut terminal = Terminal::new();
     terminal.bash.type_line(&format!("redlock-run --key job {}", password_prompt(&python)));
     terminal.enter_password("password: ");
@@ -49,8 +49,7 @@ fn a_password_prompt_on_the_terminal_works() {
 /// The job must be in the group that `fg` brings to the foreground.
 #[test]
 fn a_background_job_reads_a_password_after_fg() {
-    let test = "a_background_job_reads_a_password_after_fg";
-    let Some(python) = tools::python(test) else { return };
+    let Some(python) = tools::python() else { return };
     let mut terminal = Terminal::new();
     terminal.bash.run(&format!("redlock-run --key job {} </dev/null &", password_prompt(&python)));
     wait_until("the job stops at the prompt", SOON, || terminal.bash.run("jobs").contains("Stopped"));
@@ -60,7 +59,7 @@ fn a_background_job_reads_a_password_after_fg() {
 
 #[test]
 fn a_password_prompt_works_when_stdin_is_a_pipe() {
-    let Some(python) = tools::python("a_password_prompt_works_when_stdin_is_a_pipe") else {
+    let Some(python) = tools::python() else {
         return;
     };
     let mut terminal = Terminal::new();
@@ -87,8 +86,8 @@ fn the_jobs_stty_changes_the_terminal() {
 }
 
 /// Starts a pager with `line`, jumps to the end of its 500 lines, and quits.
-fn check_pager(test: &str, line: &str) {
-    if tools::find(test, "less").is_none() {
+fn check_pager(line: &str) {
+    if tools::find("less").is_none() {
         return;
     }
     let mut terminal = Terminal::new();
@@ -105,21 +104,18 @@ fn check_pager(test: &str, line: &str) {
 
 #[test]
 fn a_pager_starts_takes_keys_and_ends() {
-    check_pager("a_pager_starts_takes_keys_and_ends", "TERM=xterm redlock-run --key job less text");
+    check_pager("TERM=xterm redlock-run --key job less text");
 }
 
 /// As `git log` and `man` are used: the pager reads keys from the terminal, its text from a pipe.
 #[test]
 fn a_pager_at_the_end_of_a_pipe_takes_keys() {
-    check_pager(
-        "a_pager_at_the_end_of_a_pipe_takes_keys",
-        "cat text | TERM=xterm redlock-run --key job less",
-    );
+    check_pager("cat text | TERM=xterm redlock-run --key job less");
 }
 
 #[test]
 fn an_editor_starts_takes_keys_is_suspended_and_ends() {
-    if tools::find("an_editor_starts_takes_keys_is_suspended_and_ends", "vi").is_none() {
+    if tools::find("vi").is_none() {
         return;
     }
     let mut terminal = Terminal::new();

@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::lock::waiters::QUEUE;
 use crate::support::jobs::{KEY, zone_at_three};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Mode, Proxy, Run, Running, Server, trials, wait_until};
+use crate::support::{JobDir, Mode, Proxy, Run, Running, Server, stalls, trials, wait_until};
 
 /// Needs 3 s to exit. The kernel tells whether two jobs live at once, because each keeps a file locked until it exits.
 const SLOW_TO_EXIT: &str = "exec 9>>alive; flock -n 9 || echo $$ >>overlaps
@@ -46,14 +46,14 @@ impl Hosts {
         let ended = Instant::now();
         wait_until("the other host runs the job", SOON, || self.count("started") == 2);
         assert_eq!(self.count("overlaps"), 0);
-        assert!(ended.elapsed() < super::PROMPTLY, "the release has not ended the delay");
+        stalls::assert_within("the start after the release", ended, super::PROMPTLY);
     }
 }
 
 const NIGHTLY: &[&str] = &["--schedule", "0 3 * * *", "--wait", "1m"];
 
 #[test]
-fn supervised_daemons_do_not_overlap_when_redis_restarts_empty() {
+fn supervised_daemons_do_not_overlap_in_an_empty_restart_if_the_standbys_have_seen_the_leader() {
     let mut server = Server::start();
     let hosts = Hosts::new(&server.url(), &["--standby"]);
     let (mut runs, restarts) = ([(); 3].map(|()| hosts.spawn()), trials(2) as usize);

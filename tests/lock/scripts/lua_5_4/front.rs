@@ -26,7 +26,7 @@ struct Lua {
 impl Front {
     /// Reports the test as skipped if Lua 5.4 is not available.
     pub(super) fn of(server: &Server) -> Option<Self> {
-        let mut command = Command::new(downloads::lua_5_4("a test")?);
+        let mut command = Command::new(downloads::lua_5_4()?);
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lock/scripts/lua_5_4/front.lua"));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Lua");
         let (input, output) = process.stdin.take().zip(process.stdout.take()).expect("pipes");
