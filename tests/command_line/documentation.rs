@@ -211,10 +211,10 @@ fn check_console_block(reader: &Reader, lines: &str) {
     }
 }
 
-/// The excerpt must be a part of the example that `use_cases::examples` runs, without its comments.
+/// The excerpt must be a part of an example that `use_cases` runs, without its comments.
 fn check_workflow_excerpt(lines: &str) {
-    let example = page("examples/github/several-steps.yml");
-    let code: Vec<&str> = example.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+    let examples = page("examples/github/several-steps.yml") + &page("examples/gitlab/several-steps.yml");
+    let code: Vec<&str> = examples.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
     assert!(code.join("\n").contains(lines.trim_end()), "{lines}");
 }
 
