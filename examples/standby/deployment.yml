@@ -25,7 +25,8 @@ spec:
         - name: beat
           # With redlock-run in it: ../docker/Dockerfile says how.
           image: registry.example.com/shop
-          command: [redlock-run, --standby, --key, beat, --, celery, --app, shop, beat]
+          # --signal-main: Celery shuts down its own child processes, so only its main process gets TERM.
+          command: [redlock-run, --standby, --signal-main, --key, beat, --, celery, --app, shop, beat]
           env:
             - name: REDLOCK_RUN_URL
               value: redis://redis.example.com

@@ -1,10 +1,11 @@
 //! The subcommands, one module each. They share `names` (lock names and patterns), `search`, `slots`,
-//! `redis_access` and `stdout`.
+//! `redis_access` and `stdout`. `keep_alive` is a part of `acquire`.
 
 mod acquire;
 mod check;
 mod complete;
 mod forget;
+mod keep_alive;
 mod manual;
 mod names;
 mod odd_names;

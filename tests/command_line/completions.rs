@@ -49,7 +49,7 @@ fn in_nest(run: Run, dir: &JobDir) -> Run {
 const PROMPT: &str = "ready> ";
 
 /// A typed line, and what Tab completes its last word to.
-const LINES: [(&str, &str); 10] = [
+const LINES: [(&str, &str); 12] = [
     ("redlock-run --once", "--once-per"),
     ("redlock-run --on-lost wa", "warn"),
     ("redlock-run --signal US", "USR"),
@@ -57,6 +57,8 @@ const LINES: [(&str, &str); 10] = [
     ("redlock-run completions ba", "bash"),
     ("redlock-run release --fo", "--force"),
     ("redlock-run acquire --kee", "--keep-alive"),
+    ("redlock-run acquire --pi", "--pid"),
+    ("redlock-run --signal-m", "--signal-main"),
     ("redlock-run --tok", "--token"),
     ("redlock-run --key x -- my-own-co", "my-own-command"),
     ("redlock-run --key a:b cat an-arg", "an-argument"),

@@ -91,6 +91,27 @@ fn the_process_releases_its_slot_when_the_ttl_is_over() {
     assert!(server.redis.exists(KEY) && !server.redis.exists("job:slot:2"));
 }
 
+/// The process may be killed at any moment, and the lock must then end with `--ttl` too.
+#[test]
+fn the_process_asks_for_no_time_beyond_the_ttl_and_takes_none_from_a_step() {
+    let server = Server::start();
+    let acquire = shell(&server, "redlock-run acquire --keep-alive --ttl 30s job");
+    let lock = KeptAlive::by(acquire.env("REDLOCK_RUN_TTL", "30s"), &server, KEY);
+    let expiry = "local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 + redis.call('PTTL', 'job')";
+    let expires_at = || server.redis.query::<i64>(&["EVAL", expiry, "0"]);
+    let await_renewal = || {
+        let renewals = server.redis.calls("pexpire");
+        wait_until("the lock is renewed", SOON, || server.redis.calls("pexpire") > renewals);
+    };
+    let end = expires_at();
+    await_renewal();
+    // A renewal with the whole lease would add at least 4 s.
+    assert!((expires_at() - end).abs() < 2000, "{} ms were added", expires_at() - end);
+    sh(&server, &["--token", &lock.token, "--ttl", "10m"], "true").finish().expect_status(0);
+    await_renewal();
+    assert!(server.redis.pttl(KEY) > 500_000);
+}
+
 #[test]
 fn the_process_keeps_no_pipe_file_or_directory_of_its_caller() {
     let (server, dir) = (Server::start(), JobDir::new());

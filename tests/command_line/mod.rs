@@ -2,12 +2,16 @@
 
 /// `acquire` and `release`.
 mod acquire;
+/// `acquire --pid`.
+mod acquire_pid;
 /// Bad input.
 mod bad_input;
 /// The wait queue and shared locks beside the released programs.
 mod beside_releases;
 /// `check`.
 mod check;
+/// Messages and questions where `CI` is set.
+mod ci_terminal;
 /// Arguments, durations, precedence.
 mod cli;
 /// Compatibility with released programs.

@@ -20,6 +20,8 @@ mod old_docker;
 mod races;
 /// The pid variables of a service manager.
 mod services;
+/// `--signal-main` leaves the children to the job's main process.
+mod signal_main;
 /// Signals while the job runs.
 mod signals;
 /// Job control, keys, prompts, modes: in a real terminal with a real shell.

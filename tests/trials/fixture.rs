@@ -217,6 +217,9 @@ fn wrapper_command(plan: &Plan, context: &Context, log: Option<&str>, marker: &s
     if plan.is_reader {
         words.push("--shared".to_owned());
     }
+    if plan.signals_main {
+        words.push("--signal-main".to_owned());
+    }
     if context.plant == Plant::NoGuard {
         words.push("--no-guard".to_owned());
     }

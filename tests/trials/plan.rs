@@ -39,6 +39,8 @@ pub(crate) struct Plan {
     pub(crate) time_limit: Option<Duration>,
     /// The run has `--shared`. The other client is a writer.
     pub(crate) is_reader: bool,
+    /// The run has `--signal-main`.
+    pub(crate) signals_main: bool,
     /// The wrapper has a child from before its `exec`.
     pub(crate) had_child: bool,
     /// The proxy's initial mode. With `None`, the wrapper connects directly to Redis.
@@ -74,6 +76,7 @@ impl Plan {
             kill_after,
             time_limit: None,
             is_reader: rng.chance(30),
+            signals_main: rng.chance(30),
             had_child: rng.chance(50),
             proxy: None,
             anchor: Anchor::Job,
@@ -247,6 +250,9 @@ impl fmt::Display for Plan {
         }
         if self.is_reader {
             write!(f, "; a reader")?;
+        }
+        if self.signals_main {
+            write!(f, "; --signal-main")?;
         }
         if self.had_child {
             write!(f, "; the wrapper had a child before")?;

@@ -71,6 +71,7 @@ impl Renewer {
             options,
             held,
             goes_on,
+            ends_at: BootTime::NEVER,
             stop: Arc::new(renewer_fds.stop),
             events: EventSender { sender, event_fd: Arc::new(renewer_fds.events) },
         };
@@ -81,6 +82,12 @@ impl Renewer {
     pub fn record_start(&mut self) {
         self.thread.start_recorder = StartRecorder::soon();
         self.start_by = self.start_by.min(Some(self.thread.start_recorder.due));
+    }
+
+    /// Makes the thread ask for no time beyond `end`. The leases that it reports still have their full length, so no job
+    /// may rely on them.
+    pub(super) fn renew_only_until(&mut self, end: BootTime) {
+        self.thread.ends_at = end;
     }
 
     /// When [`Self::start`] has to be called.

@@ -38,6 +38,8 @@ pub(super) struct RenewerThread {
     pub(super) held: Held,
     /// Whether the job goes on when its lease runs out.
     pub(super) goes_on: bool,
+    /// No request asks for time beyond this.
+    pub(super) ends_at: BootTime,
     pub(super) start_recorder: StartRecorder,
     /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
     pub(super) forgotten: Vec<usize>,
@@ -100,11 +102,7 @@ impl RenewerThread {
             // After a notification, only check the lock. A renewal would change the key, so an outer and a nested run
             // would notify each other endlessly. But a renewal that is due is never replaced by a check, because
             // constant notifications would then let the lease run out.
-            let ttl = if may_be_lost && now < lease.renew_at {
-                Extend::CHECK_ONLY
-            } else {
-                self.options.timing.ttl()
-            };
+            let ttl = if may_be_lost && now < lease.renew_at { Extend::CHECK_ONLY } else { self.ttl() };
             let extended = self.extend(nodes, ttl, now + lease.longest_try(now), publish);
             (notified, listeners) = nodes.listeners();
             match extended {
@@ -141,6 +139,11 @@ impl RenewerThread {
                 }
             }
         }
+    }
+
+    /// The TTL to ask for now. It is at least a millisecond, because Redis stores no key for less.
+    fn ttl(&self) -> Duration {
+        self.options.timing.ttl().min(self.ends_at.after(BootTime::now())).max(Duration::from_millis(1))
     }
 
     fn extend(
@@ -225,7 +228,7 @@ impl RenewerThread {
             mode: &self.options.mode,
             token: self.held.value.token(),
             value: Some(&self.held.value),
-            ttl: self.options.timing.ttl(),
+            ttl: self.ttl(),
             fencing: self.held.fencing,
             newest: None,
         };

@@ -10,17 +10,21 @@
 //! | the time limit, `stop --force` | then | after `--kill-after` |
 //!
 //! If several apply, TERM is sent once and the first KILL wins. Otherwise the leader's end decides: see `leftovers`.
+//!
+//! With `--signal-main`, only the leader gets that TERM. The others get theirs after the leader has ended: at once if a
+//! signal killed it, and otherwise halfway to their KILL. The times of KILL do not change.
+
+mod clear_up;
 
 use super::end::{JobStatus, Trigger};
 use super::launch::Plan;
 use super::leftovers::{Rest, rest_of_group};
 use super::message::Report;
-use super::process::{self, Process};
 use super::shared_state::MustEnd;
 use super::sys;
 use super::tree::{OtherChildren, ProcessTree, Snapshot, Spare};
 use crate::clock::BootTime;
-use nix::unistd::{Pid, getpid, getsid};
+use nix::unistd::getpid;
 use std::time::Duration;
 
 /// Initial and maximum delay between rounds of KILL. Each round catches processes forked since the last one.
@@ -50,6 +54,8 @@ pub(super) struct Shutdown {
     /// When the first KILL was sent, and the last reason that was reported for it.
     killed: Option<(BootTime, Trigger)>,
     leftovers_killed: bool,
+    /// The processes besides the leader have been sent TERM by us.
+    rest_termed: bool,
     /// The processes (pid) and groups (negative id) that [`Self::terminate_other_groups`] has signalled.
     signalled: Vec<i32>,
     /// The wrapper or the guard is dead: the job ends with its lease, whatever `--on-lost` says.
@@ -71,6 +77,7 @@ impl Shutdown {
             cut_off: None,
             killed: None,
             leftovers_killed: false,
+            rest_termed: false,
             signalled: Vec::new(),
             abandoned: false,
             look_delay: LOOK_DELAY.0,
@@ -187,12 +194,25 @@ impl Shutdown {
         BootTime::NEVER
     }
 
-    /// Sends TERM, and CONT so that stopped processes can act on it: to the group, and, unless KILL is due first, to the
-    /// processes that have left the group.
-    fn terminate(&self) {
+    /// Sends TERM, and CONT so that stopped processes can act on it. With `--signal-main`, a living leader is the only one
+    /// to get TERM.
+    fn terminate(&mut self) {
+        let signal = self.plan.policy.term_signal;
+        if self.plan.policy.leader_only && self.leader_ended.is_none() {
+            self.plan.shared.set_only_leader_got(signal);
+            sys::send(self.leader, signal);
+            self.send_to_all(&[libc::SIGCONT]);
+        } else {
+            self.rest_termed = true;
+            self.send_to_all(&[signal, libc::SIGCONT]);
+        }
+    }
+
+    /// Signals the group, and, unless KILL is due first, the processes that have left the group.
+    fn send_to_all(&self, signals: &[i32]) {
         let group = self.has_group().then_some(self.leader);
         let tree = self.tree_in_time();
-        for signal in [self.plan.policy.term_signal, libc::SIGCONT] {
+        for &signal in signals {
             if let Some(group) = group {
                 sys::send(-group, signal);
             }
@@ -251,46 +271,6 @@ impl Shutdown {
         ProcessTree::find(getpid().as_raw(), self.leader, &self.others)
     }
 
-    /// After the leader has ended, checks on the other processes that must end, and kills the rest of the group after
-    /// `--kill-after`. Returns when to call it again.
-    fn clear_up(&mut self, tell: &mut dyn FnMut(Report)) -> BootTime {
-        let Some((ended_at, status)) = self.leader_ended else { return BootTime::NEVER };
-        let (now, must_end) = (BootTime::now(), self.plan.shared.must_end());
-        let (left, kill_at) = if must_end == MustEnd::Tree {
-            if now >= self.kill_due() {
-                // Past the deadline, `kill_tree` does this check.
-                return BootTime::NEVER;
-            }
-            let has_more = self.tree_in_time().is_none_or(|tree| tree.may_have_more_than(self.leader));
-            (has_more.then(Vec::new), BootTime::NEVER)
-        } else {
-            let Some(left) = self.left_in_group() else { return now };
-            (Some(left).filter(|left| !left.is_empty()), ended_at + self.plan.policy.kill_after)
-        };
-        let Some(mut left) = left else {
-            self.note_ended(must_end, tell);
-            return BootTime::NEVER;
-        };
-        // A leader that handled the signal may have passed it on, and a second TERM could abort the clean-up.
-        if matches!(status, JobStatus::Killed(_)) || now >= ended_at + self.plan.policy.kill_after / 2 {
-            self.terminate_other_groups(&left);
-        }
-        if now >= kill_at {
-            if !std::mem::replace(&mut self.leftovers_killed, true) {
-                tell(Report::LeftoversKilled);
-            }
-            for guard in left.iter().filter(|process| process.is_guard && !process.dead) {
-                let job = ProcessTree::find(guard.pid, 0, &OtherChildren::default());
-                job.send(libc::SIGKILL, None, Spare::Guards);
-            }
-            left.retain(|process| !process.is_guard || now >= kill_at + FOR_GUARDS);
-            self.send_to_group(&left, libc::SIGKILL);
-            return now + KILL_DELAY.1;
-        }
-        self.look_delay = (self.look_delay * 2).min(LOOK_DELAY.1);
-        (now + self.look_delay).min(kill_at)
-    }
-
     /// Reports whether the leader has stopped or ended, without reaping it. Reaps dead orphans.
     fn reap(&mut self, tell: &mut dyn FnMut(Report)) {
         if self.leader_ended.is_some() {
@@ -305,68 +285,17 @@ impl Shutdown {
         if rest != Rest::MayLive {
             self.plan.shared.require_end(MustEnd::Group);
         }
-        if let Rest::Gets(signal) = rest {
-            let mut left = self.left_in_group().unwrap_or_default();
-            left.retain(|process| process.group == self.group());
-            self.send_to_group(&left, signal);
-            if left.iter().any(|process| process.stopped) {
-                self.send_to_group(&left, libc::SIGCONT);
-            }
+        // `clear_up` signals the processes that `--signal-main` has spared, also those outside the group.
+        if let Rest::Gets(signal) = rest
+            && !self.rest_was_spared()
+        {
+            self.signal_rest_of_group(signal);
         }
         tell(Report::Ended(status));
     }
 
-    /// The other processes in the leader's group, and the job's orphans in its session. Includes exiting processes and
-    /// the zombies that this call reaps, because their children may have been reparented to us since the scan.
-    fn left_in_group(&self) -> Option<Vec<Process>> {
-        let (me, mut left) = (getpid().as_raw(), process::all_before(self.kill_due())?);
-        let (group, session) = (self.group(), |pid| getsid(Some(Pid::from_raw(pid))));
-        left.retain(|process| {
-            let mine = process.parent == me && self.others.is_of_the_job(process, self.leader);
-            let counts = if process.group == group {
-                mine || group == self.leader
-            } else {
-                // An orphaned guard is still ending the job of a nested run.
-                mine && (process.is_guard || session(process.pid) == session(self.leader))
-            };
-            if mine && process.dead && process.pid != self.leader {
-                sys::reap_zombie(process.pid);
-                return counts;
-            }
-            counts && !process.dead && process.pid != self.leader
-        });
-        Some(left)
-    }
-
-    /// Sends TERM, once, to the orphans outside the leader's group, which no forwarded signal has reached.
-    fn terminate_other_groups(&mut self, left: &[Process]) {
-        let group = self.group();
-        for process in left.iter().filter(|it| it.group != group && !it.dead && !it.is_guard) {
-            let target = if process.group == process.pid { -process.pid } else { process.pid };
-            if !self.signalled.contains(&target) && !self.signalled.contains(&-process.group) {
-                self.signalled.push(target);
-                sys::send(target, self.plan.policy.term_signal);
-                sys::send(target, libc::SIGCONT);
-            }
-        }
-    }
-
-    fn send_to_group(&self, left: &[Process], signal: i32) {
-        if self.has_group() {
-            sys::send(-self.leader, signal);
-        }
-        // The rest are children of this process, so their pids are not reused. The dead ones were reaped just now.
-        for process in left.iter().filter(|process| process.group != self.leader && !process.dead) {
-            sys::send(process.pid, signal);
-        }
-    }
-
     fn has_group(&self) -> bool {
         self.plan.has_own_group(self.leader)
-    }
-
-    fn group(&self) -> i32 {
-        if self.has_group() { self.leader } else { self.plan.wrapper_group.as_raw() }
     }
 }
 

@@ -1,0 +1,113 @@
+//! `acquire --keep-alive` and `acquire --pid`: the process that stays behind to renew the lock.
+
+use super::names::Names;
+use super::redis_access::RedisAccess;
+use crate::child::{Background, Watched};
+use crate::cli::AcquireArgs;
+use crate::config;
+use crate::escape::quote;
+use crate::exit_status::{UserError, config_error, usage};
+use crate::lock::{Held, LockOptions, give_back, keep_alive};
+use crate::stderr::flush;
+use anyhow::{Context, Result};
+use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
+use std::ffi::OsStr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+const CANNOT_WATCH: &str = "cannot watch the process of --pid";
+
+pub(super) struct KeepAlive {
+    /// The lease to renew, unless `--ttl` is shorter.
+    pub(super) lease: Duration,
+    background: Background,
+    /// The process of `--pid`.
+    owner: Option<Watched>,
+    /// Becomes readable when that process exits.
+    owner_exit: Option<OwnedFd>,
+}
+
+impl KeepAlive {
+    /// `None` if no option asks for renewals. Otherwise this forks, and returns only in the background process. There must
+    /// be no other thread.
+    pub(super) fn prepare(args: &AcquireArgs, names: &Names) -> Result<Option<Self>> {
+        let option = match args.pid {
+            Some(_) => "--pid",
+            None if args.keep_alive => "--keep-alive",
+            None => return Ok(None),
+        };
+        let owner = args.pid.as_deref().map(owner).transpose()?;
+        refuse_where_impossible(option, names)?;
+        let lease = config::ttl(None)?;
+        let background = Background::fork().context("cannot fork")?;
+        let owner_exit = owner.as_ref().map(Watched::exit_fd).transpose().context(CANNOT_WATCH)?;
+        Ok(Some(Self { lease, background, owner, owner_exit }))
+    }
+
+    /// With `--pid`: a descriptor that is readable when `signals` is, or once the process has exited.
+    pub(super) fn signal_or_exit(&self, signals: BorrowedFd<'_>) -> Result<Option<OwnedFd>> {
+        let either = |exit: &OwnedFd| {
+            let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
+            for fd in [signals, exit.as_fd()] {
+                epoll.add(fd, EpollEvent::new(EpollFlags::EPOLLIN, 0))?;
+            }
+            nix::Result::Ok(epoll.0)
+        };
+        self.owner_exit.as_ref().map(either).transpose().context(CANNOT_WATCH)
+    }
+
+    /// The number that `--pid` gave, if that process has exited.
+    pub(super) fn exited_owner(&self) -> Option<i32> {
+        self.owner.as_ref().filter(|owner| owner.has_exited()).map(Watched::pid)
+    }
+
+    /// Lets the caller go on, and renews the lock until it is gone, `--ttl` is over, or `redis.signals` is readable.
+    pub(super) fn stay_behind(
+        self,
+        mut redis: RedisAccess,
+        options: &LockOptions,
+        held: &Held,
+    ) -> Result<()> {
+        flush();
+        if let Err(error) = self.background.detach() {
+            // The caller does not see a success, so it will not release the lock.
+            give_back(&mut redis.nodes, [(options.key(), held.value.token())]);
+            return Err(error).context("cannot go on in the background");
+        }
+        let end = held.lease.since + options.holder.lasts.unwrap_or_default();
+        Ok(keep_alive(redis.nodes, options, held, end, &mut redis.signals)?)
+    }
+}
+
+/// The process that `--pid` names.
+fn owner(text: &OsStr) -> Result<Watched, UserError> {
+    let Some(pid) = text.to_str().and_then(|text| text.parse::<i32>().ok()).filter(|pid| *pid > 0) else {
+        let advice = if text == "0" {
+            "$PPID is 0 if the parent is outside the container; use --keep-alive there"
+        } else {
+            "in a script, write --pid $$"
+        };
+        return Err(usage(format!("--pid {}: not a process id", quote(text.as_bytes()))).hint(advice));
+    };
+    if pid.cast_unsigned() == std::process::id() {
+        return Err(config_error(format!("--pid {pid} is acquire itself, so the lock would not be renewed"))
+            .hint("leave exec out, or name a process that outlives acquire"));
+    }
+    Watched::new(pid).ok_or_else(|| config_error(format!("--pid {pid}: no such process is running")))
+}
+
+/// Fails where `option`, which asks for renewals, cannot work.
+fn refuse_where_impossible(option: &str, names: &Names) -> Result<(), UserError> {
+    if names.may_be_several() {
+        let fact = format!("{option} cannot be combined with several locks");
+        return Err(config_error(fact).hint("name one lock"));
+    }
+    if std::process::id() == 1 {
+        let fact = format!(
+            "{option} cannot work in the first process of a container, because all others end with it"
+        );
+        return Err(config_error(fact).hint(format!("leave {option} out")));
+    }
+    Ok(())
+}
