@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-servers, test-slow, compat, chaos TIME=1200, chaos-plants, simulate N=5000, simulate-plants, trials N=1000]
+        target: [test-servers, test-slow, test-real, compat, chaos TIME=1200, chaos-plants, simulate N=5000, simulate-plants, trials N=1000]
     steps:
       - uses: actions/checkout@v7
         with:

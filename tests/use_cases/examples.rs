@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::SIGTERM;
 
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Server, tools, wait_until};
@@ -173,7 +174,7 @@ fn a_worker_pauses_after_a_task_that_failed() {
 
 #[test]
 fn a_worker_logs_in_with_a_password_and_stops_when_it_is_refused() {
-    if tools::find("redis-cli").is_none() {
+    if tools::find("redis-cli").is_none() || !Flavour::Redis6_0.needed_to("have ACL users") {
         return;
     }
     let server = Server::start_on_port_with_password(&["--requirepass", "first"], Some("first"));

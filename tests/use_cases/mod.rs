@@ -22,6 +22,8 @@ mod monitoring;
 mod prometheus;
 /// The queue example.
 mod queue;
+/// The examples under real CI runners and with real jobs. Only `make test-real` runs these tests.
+mod real_programs;
 /// A daemon with `--standby`: hand-overs, and what monitoring says of them.
 mod standby;
 /// Random histories, and what monitoring says of them.
