@@ -37,8 +37,8 @@ fn a_risky_setting_exits_1_with_a_hint() {
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
     check(&server, &[])
         .stdout_contains("allkeys-lru: when memory is full, the server may drop a lock")
-        .stdout_contains("hint: CONFIG SET maxmemory-policy noeviction")
-        .stdout_contains("a restart forgets its locks")
+        .stdout_contains("CONFIG SET maxmemory-policy noeviction")
+        .stdout_contains("a restart without a snapshot, forgets its locks")
         .expect_status(1);
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"]);
     check(&server, &[])

@@ -4,6 +4,7 @@ mod messages;
 mod moving;
 mod procedures;
 mod secure_setup;
+mod server_hints;
 mod shape;
 mod tutorial;
 

@@ -5,6 +5,8 @@ pub(crate) mod bash;
 pub(crate) mod certificates;
 pub(crate) mod client;
 pub(crate) mod cluster;
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) mod configured;
 pub(crate) mod container;
 pub(crate) mod dns;
 pub(crate) mod downloads;

@@ -6,12 +6,13 @@ use std::time::Duration;
 use nix::sys::signal::Signal::SIGTERM;
 
 use super::{blocks, section};
+use crate::support::configured::ConfiguredServer;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::run::path_with_the_program;
-use crate::support::server::SYNCS_AT_ONCE;
+use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays};
-use crate::support::{JobDir, Run, Running, Server, tools, wait_until};
+use crate::support::{JobDir, Outcome, Run, Running, tools, wait_until};
 
 const PAGE: &str = "docs/operating-redis.md";
 const HOSTS: [&str; 2] = ["web1", "web2"];
@@ -35,8 +36,9 @@ until [ -e "$1.ends" ]; do sleep 0.1 9>&-; done
 struct Site {
     daemons: Vec<Running>,
     dir: JobDir,
-    old: Server,
-    new: Server,
+    old: ConfiguredServer,
+    new: ConfiguredServer,
+    port: u16,
     zone: String,
 }
 
@@ -48,13 +50,11 @@ impl Site {
         if !Flavour::Redis7.needed_to("hand over with FAILOVER") {
             return None;
         }
+        let port = free_port();
         // Protected mode refuses every loopback address but 127.0.0.1.
-        let options = [SYNCS_AT_ONCE, ["--protected-mode", "no"]].concat();
-        let old = Server::start_on_port(&options);
-        let port = old.port().to_string();
-        let new = Server::start_with(
-            &[&options[..], &["--bind", NEW, "--bind-source-addr", NEW, "--port", &port]].concat(),
-        );
+        let settings = format!("port {port}\nprotected-mode no\nrepl-diskless-sync-delay 0\n");
+        let old = ConfiguredServer::start(&settings);
+        let new = ConfiguredServer::start(&format!("{settings}bind {NEW}\nbind-source-addr {NEW}\n"));
         let dir = JobDir::new();
         write_executable(&dir.path().join("job"), JOB, 0o755);
         write_executable(&dir.path().join("getent"), "#!/bin/sh\necho \"$(cat record) STREAM\"\n", 0o755);
@@ -62,7 +62,7 @@ impl Site {
         for config in HOSTS {
             dir.script(config, &format!("REDLOCK_RUN_URL=redis://{host}:{port}\n"));
         }
-        let mut site = Self { daemons: Vec::new(), dir, old, new, zone: zone_at_three() };
+        let mut site = Self { daemons: Vec::new(), dir, old, new, port, zone: zone_at_three() };
         site.start_daemons();
         Some(site)
     }
@@ -117,22 +117,34 @@ impl Site {
         self.dir.script(&format!("{job}.ends"), "");
     }
 
-    /// Carries out one line of the manual. `nightly` finishes only when `pause` is waiting for it.
-    fn step(&mut self, line: &str) {
-        let port = self.old.port().to_string();
-        let command = line
+    /// Puts the addresses and files of this site into `lines` of the manual.
+    fn adapt(&self, lines: &str) -> String {
+        let port = self.port.to_string();
+        lines
             .replace("sudo ", "")
+            .replace("6379", &port)
             .replace("redis-cli", &format!("redis-cli -e -p {port}"))
             .replace("--url redis-new", &format!("--url {NEW}:{port}"))
-            .replace("6379", &port)
             .replace("/etc/redlock-run.conf", "\"$REDLOCK_RUN_CONFIG\"")
             .replace("redis-old", OLD)
             .replace("redis-new", NEW)
-            .replace("192.0.2.2", NEW);
+            .replace("192.0.2.2", NEW)
+    }
+
+    /// Calls the function that the manual defines.
+    fn hand_over(&self) -> Outcome {
+        let (_, function) = blocks(&section(PAGE, "Move to another Redis")).remove(1);
+        self.on(HOSTS[0], &self.adapt(&format!("{function}hand_over"))).finish().any_output()
+    }
+
+    /// Carries out one line of the manual. `nightly` finishes only when `pause` is waiting for it.
+    fn step(&mut self, line: &str) {
+        let command = self.adapt(line);
         match command.split_whitespace().collect::<Vec<_>>()[..] {
             ["systemctl", "stop", "beat", ..] => self.stop_daemons(),
             ["systemctl", "start", "beat", ..] => self.start_daemons(),
             ["systemctl", "disable", "--now", "redis-server", "#", "on", OLD] => self.old.kill(),
+            ["hand_over"] => self.hand_over().expect_status(0),
             ["#", "Now", "point", "the", "DNS", ..] => self.dir.script("record", NEW),
             ["redlock-run", "pause", ..] => {
                 let mut pause = self.on(HOSTS[0], &command).spawn();
@@ -219,7 +231,7 @@ fn nothing_runs_twice_if_the_url_changes() {
 fn nothing_runs_twice_without_the_command_failover() {
     let (_, instead) = blocks(&section(PAGE, "If the URL changes")).remove(1);
     let mut steps = steps(&["Move to another Redis", "If the URL changes"]);
-    let failover = steps.iter().position(|line| line.contains("FAILOVER")).expect("a step");
+    let failover = steps.iter().position(|line| line == "hand_over").expect("a step");
     steps.splice(failover..=failover, instead.lines().map(Into::into));
     move_to_another_url(&steps, 0);
 }
@@ -229,6 +241,54 @@ fn nothing_runs_twice_on_an_empty_server() {
     let steps = steps(&["If the new server cannot copy the old one"]);
     // The tick is done, but by `true`, which is another command.
     move_to_another_url(&steps, 78);
+}
+
+#[test]
+fn a_move_whose_failover_hangs_ends_with_a_master_and_the_job_still_runs() {
+    let Some(mut site) = Site::start(OLD) else { return };
+    // Their TTL is too short for this outage.
+    site.stop_daemons();
+    site.old.redis.send(&["SET", "shop:1", "data"]);
+    let mut run = site.on(HOSTS[0], "exec redlock-run --ttl 10m --key nightly -- ./job nightly").spawn();
+    site.wait_for_starts("nightly", 1);
+    let copy = steps(&["Move to another Redis"]);
+    for line in &copy {
+        site.step(line);
+    }
+    site.old.redis.send(&["CONFIG", "SET", "masterauth", "wrong"]);
+
+    let aborted = site.hand_over();
+    // The first reply is that to FAILOVER TO. Only a failover that is still in progress can be aborted.
+    aborted.check(aborted.stdout_text().starts_with("OK\nOK\nThe move has failed."), "an abort");
+    aborted.expect_status(1);
+    assert!(site.old.reports("role:master") && site.new.reports("role:slave"));
+    site.on(HOSTS[1], "redlock-run -n --key other true").finish().expect_status(0);
+
+    site.old.redis.send(&["CONFIG", "SET", "masterauth", ""]);
+    site.let_finish("nightly");
+    run.finish().any_output().expect_status(0);
+    for line in &copy {
+        site.step(line);
+    }
+    site.hand_over().expect_status(0);
+    assert!(site.new.reports("role:master") && site.new.redis.exists("shop:1"));
+}
+
+#[test]
+fn the_new_server_restarts_as_a_master_although_its_config_was_rewritten_during_the_move() {
+    for procedure in ["If the URL stays the same", "If the URL changes"] {
+        let Some(mut site) = Site::start(OLD) else { return };
+        site.stop_daemons();
+        let mut steps = steps(&["Move to another Redis", procedure]);
+        steps.retain(|line| line.contains("redis-cli") || line == "hand_over");
+        steps.insert(1, "redis-cli -h redis-new CONFIG REWRITE".into());
+        for line in &steps {
+            site.step(line);
+        }
+        site.new.kill();
+        site.new.start_again();
+        assert!(site.new.reports("role:master"), "{procedure}");
+    }
 }
 
 /// The manual warns of this. It also shows that the other tests would notice an overlap and a repeated tick.
