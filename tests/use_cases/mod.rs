@@ -18,6 +18,8 @@ mod fleet;
 mod gitlab;
 /// What monitoring says of a job with `--schedule`, situation by situation.
 mod monitoring;
+/// Scripts that run as the first process of a container.
+mod process_1;
 /// The alert rules.
 mod prometheus;
 /// The queue example.
