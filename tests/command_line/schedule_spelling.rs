@@ -76,6 +76,8 @@ fn a_refused_expression_names_its_own_cure() {
         ("0 H(0-7) * * *", "--splay"),
         ("0~30 3 * * *", "--splay"),
         ("0 0 3 * * *", "without seconds"),
+        ("0 18 ? * 2-6 *", "count Sunday as 1: their 2-6 is mon-fri"),
+        ("0 0 18 ? * 2-6", "count Sunday as 1: their 2-6 is mon-fri"),
         ("0 3 * * mondays", "the day of the week cannot be read"),
         ("0 3 * * 1, 3", "must not contain one\nredlock-run:   hint: write '0 3 * * 1,3'"),
         ("CRON_TZ=Europe/Berlin 0 3 * * 1, 3", "write '0 3 * * 1,3' for the five fields"),
