@@ -8,16 +8,16 @@ use crate::stored::{Occupant, holders_token};
 
 /// Why the wait will be long, with a hint. `None` for a job that ends by itself.
 pub(super) fn while_waiting(key: &Key, busy: &Occupancy) -> Option<String> {
-    let meanwhile = |what: &str, command: &str| {
+    let meanwhile = |why: &str, command: &str| {
         hint(&format!(
-            "to {what}, type in another terminal while this pause waits: redlock-run {command} {}",
+            "{why}, type in another terminal while this pause waits: redlock-run {command} {}",
             argument(key)
         ))
     };
     match &busy.occupant {
         Occupant::Run(run) if run.standby => Some(format!(
             "lock {key} is held by a daemon, which will not finish by itself\n{}",
-            meanwhile("terminate it", "stop")
+            meanwhile("to terminate it", "stop")
         )),
         Occupant::Acquire(holder) if is_acquire(busy) => {
             // With `--keep-alive`, the key's expiry is only that of the present lease.
@@ -28,7 +28,7 @@ pub(super) fn while_waiting(key: &Key, busy: &Occupancy) -> Option<String> {
             };
             Some(format!(
                 "lock {key} was taken with acquire and {end}, unless it is released earlier\n{}",
-                meanwhile("free it", "release --force")
+                meanwhile("if its owner is gone", "release --force")
             ))
         }
         _ => messages::no_expiry(key, busy).map(|hint| format!("{}\n{hint}", messages::held_by(key, busy))),
@@ -46,8 +46,9 @@ pub(super) fn after_timeout(key: &Key, busy: &Occupancy) -> Option<String> {
         Occupant::Run(_) => {
             Some(format!("give a longer --wait, or terminate the job: redlock-run stop {key}"))
         }
-        _ => is_acquire(busy)
-            .then(|| format!("give a longer --wait, or free the lock: redlock-run release --force {key}")),
+        _ => is_acquire(busy).then(|| {
+            format!("give a longer --wait, or if its owner is gone: redlock-run release --force {key}")
+        }),
     }
 }
 

@@ -1,8 +1,12 @@
 //! What we print can be pasted and followed without harm, and another application's data is never taken for a lock.
 
+use nix::sys::signal::Signal::SIGKILL;
+
 use crate::support::cluster::Cluster;
 use crate::support::jobs::SLEEPS;
-use crate::support::{JobDir, Outcome, Run, Server};
+use crate::support::pty::Pty;
+use crate::support::wait::SOON;
+use crate::support::{JobDir, Outcome, Run, Server, wait_until};
 
 fn run(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, args).finish()
@@ -171,4 +175,24 @@ fn a_hint_that_repeats_a_name_works() {
     }
     let no_such_slot = run(&Server::start(), &["pause", "gpu:slot:5000"]);
     no_such_slot.stderr_contains("redlock-run pause gpu\n").expect_status(78);
+}
+
+/// act gives each step a terminal, and cancels it with KILL to its first process.
+#[test]
+fn release_does_not_suggest_force_while_the_command_of_a_killed_step_cleans_up() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    let token = run(&server, &["acquire", "--ttl", "1h", "job"]).stdout_text();
+    let script = "exec 2>/dev/null; trap '' TERM; trap 'echo HUP >signal' HUP; echo ready
+        until [ -e ends ]; do sleep 0.05; done";
+    let line = ["--token", token.trim(), "--ttl", "10m", "--kill-after", "1m", "--key", "job", "-c", script];
+    let mut step = Pty::spawn(Run::on(&server, line).in_dir(dir.path()).into_command());
+    step.read_until("ready");
+    step.leader().signal(SIGKILL);
+    wait_until("the command has got HUP", SOON, || dir.has("signal"));
+    let released = Run::on(&server, ["release", "--token", token.trim(), "job"]).env("CI", "true").finish();
+    released.check(!released.stderr_text().contains("--force"), "no advice to force it");
+    released.stderr_contains("may still be cleaning up").expect_status(0);
+    assert!(server.redis.exists("job"));
+    dir.script("ends", "");
+    wait_until("the lock is free", SOON, || !server.redis.exists("job"));
 }

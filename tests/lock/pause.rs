@@ -342,7 +342,9 @@ fn pause_says_at_once_when_an_acquired_slot_expires_and_how_to_free_it() {
     let server = Server::start();
     Run::on(&server, ["acquire", "--ttl", "150m", "job:slot:2"]).finish().any_output().expect_status(0);
     let timed_out = Run::on(&server, ["pause", "--wait", "0", KEY]).finish();
-    timed_out.stderr_contains("or free the lock: redlock-run release --force job:slot:2").expect_status(75);
+    timed_out
+        .stderr_contains("or if its owner is gone: redlock-run release --force job:slot:2")
+        .expect_status(75);
     assert_hint_lets_the_pause_finish(&server, "'job:slot:2' was taken with acquire and expires in 2h29m");
 }
 
