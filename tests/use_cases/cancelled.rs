@@ -223,7 +223,7 @@ fn recipe(file: &str, separator: &str, marker: &str) -> String {
 fn the_recipes_without_keep_alive_do_not_lose_the_token_to_a_signal_during_the_wait() {
     let in_docs = |marker| recipe("docs/ci-deployments.md", "```", marker);
     let recipes = [
-        (in_docs("exec redlock-run acquire"), in_docs("test ! -s")),
+        (in_docs("exec redlock-run acquire"), in_docs("sh\ntest ! -s")),
         (in_docs("trap 'exit"), String::new()),
         (recipe("src/subcommands/man/examples.txt", "\n\n", "trap 'exit"), String::new()),
     ];
