@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::support::jobs::{Gate, KEY, SLEEPS, write_executable};
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Outcome, Run, Server, host, tools, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, host, scratch, tools, wait_until};
 
 const WARNING: &str = "redlock-run: no Redis URL is set: using redis://127.0.0.1:6379/0 on this host, which other hosts do not share\n\
     redlock-run:   hint: set REDLOCK_RUN_URL=redis://HOST, or put it in /etc/redlock-run.conf\n";
@@ -82,7 +82,7 @@ fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
         if !tools::root() {
             return;
         }
-        let line = format!("REDLOCK_RUN_CONFIG=/dev/null redlock-run --key {KEY} -- echo ran");
+        let line = format!("REDLOCK_RUN_CONFIG=/dev/null {} --key {KEY} -- echo ran", scratch::program());
         let su = |login: &[&str]| Run::of("su", [login, &["root", "-c", &line]].concat());
         refused(su(&["-"]).env("REDLOCK_RUN_URL", redis.url()), "su --whitelist-environment=REDLOCK_RUN_URL");
         // Without `-`, su keeps the environment.

@@ -11,7 +11,11 @@ fn run_with_ulimit(server: &Server, limit: &str, option: &str) -> Outcome {
         "ulimit {limit}; exec redlock-run {option} --key {KEY} -w 200ms -- sh -c 'echo done; exit 5'"
     );
     // Otherwise malloc would ask for all the memory of a run at its start.
-    Run::of("sh", ["-c", &line]).env("MALLOC_TOP_PAD_", "0").env("REDLOCK_RUN_URL", server.url()).finish()
+    let run = Run::of("sh", ["-c", &line]).env("MALLOC_TOP_PAD_", "0");
+    let mut run = run.env("REDLOCK_RUN_URL", server.url()).spawn();
+    let outcome = run.finish();
+    wait_until("the guard has ended", SOON, || run.processes().is_empty());
+    outcome
 }
 
 /// Tries every limit, from too few descriptors to load the program up to enough, so that each call that opens one fails
@@ -45,13 +49,14 @@ fn running_out_of_memory_never_panics_and_leaves_at_most_a_lock_that_expires() {
     let server = Server::start();
     let run = |kilobytes: u32| {
         let outcome = run_with_ulimit(&server, &format!("-v {kilobytes}"), "");
-        // The guard exits with the job, so after a crash between the job's end and the release, the lock must expire.
-        if outcome.code().is_none() && outcome.stdout_text() == "done\n" {
-            outcome.check(server.redis.pttl(KEY) != -1, "a lock that expires");
+        // After a crash the guard releases the lock, unless it has run out of memory too, or has exited with the job.
+        if server.redis.exists(KEY) {
+            outcome.check(
+                outcome.code().is_none() && server.redis.pttl(KEY) > 0,
+                "a crash, and a lock that expires",
+            );
             server.redis.send(&["DEL", KEY]);
         }
-        // After an earlier crash, the guard releases the lock.
-        wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
         outcome
     };
     let limits: Vec<u32> = (0..100_000).step_by(PAGE_KILOBYTES).collect();

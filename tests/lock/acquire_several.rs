@@ -96,6 +96,7 @@ fn the_locks_of_a_killed_acquire_expire_soon_after_its_wait_limit() {
 
 #[test]
 fn concurrent_acquires_in_opposite_order_do_not_deadlock() {
+    crate::support::crowd();
     in_parallel(trials(8), |_| {
         let server = Server::start();
         let keys = ["a", "b", "c", "d", "e"];

@@ -24,6 +24,7 @@ const INCREMENT: &str = "mkdir inside || echo overlap >> overlaps; read n < coun
 
 #[test]
 fn a_counter_protected_by_the_lock_loses_no_update() {
+    crate::support::crowd();
     let server = Server::start();
     fs::write(server.dir().join("counter"), "0\n").expect("a file");
     let each = runs() / PROCESSES;
@@ -53,6 +54,7 @@ fn run_repeatedly(server: &Server, times: usize) {
 /// discourse/discourse#17886, medusajs/medusa#15143: polling overloads the server.
 #[test]
 fn many_waiters_all_get_the_lock_without_flooding_redis() {
+    crate::support::crowd();
     let server = Server::start();
     let waiters = 60;
     let mut runs: Vec<_> = (0..waiters)

@@ -98,6 +98,7 @@ fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
 
 #[test]
 fn random_runs_stops_and_pauses_violate_no_guarantee() {
+    crate::support::crowd();
     in_parallel(trials(5), |seed| {
         let broken = simulate(seed, "prod-* report", true);
         assert!(broken.is_empty(), "seed {seed}: {broken}");
@@ -107,6 +108,7 @@ fn random_runs_stops_and_pauses_violate_no_guarantee() {
 /// Proves that the test above can fail.
 #[test]
 fn the_simulation_detects_an_incomplete_pause_and_unordered_runs() {
+    crate::support::crowd();
     let mut broken = String::new();
     let found = (0..20).any(|seed| {
         broken += &simulate(seed, "prod-*", false);

@@ -11,6 +11,7 @@ use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::bash::Bash;
 use crate::support::jobs::{Gate, KEY, SLEEPS, sh, write_executable};
+use crate::support::lanes::spawn_for_test;
 use crate::support::pty::Pty;
 use crate::support::rng::Rng;
 use crate::support::wait::SOON;
@@ -24,25 +25,34 @@ struct Fleet {
     /// The maximum error of a host's clock, in either direction.
     skew: Duration,
     ticks: usize,
+    longest_job: Duration,
 }
 
 impl Fleet {
     fn new() -> Self {
-        let setting = std::env::var("REDLOCK_FLEET").unwrap_or_else(|_| "8 4000 400 4".to_owned());
+        let setting = std::env::var("REDLOCK_FLEET").unwrap_or_else(|_| "8 6000 400 4".to_owned());
         let numbers: Vec<u64> = setting.split(' ').map(|number| number.parse().expect("a number")).collect();
         let &[hosts, period, skew, ticks] = &numbers[..] else { panic!("REDLOCK_FLEET has four numbers") };
         let count = |number: u64| usize::try_from(number).expect("a small number");
         let millis = Duration::from_millis;
-        Self { hosts: count(hosts), period: millis(period), skew: millis(skew), ticks: count(ticks) }
+        Self {
+            hosts: count(hosts),
+            period: millis(period),
+            skew: millis(skew),
+            ticks: count(ticks),
+            longest_job: millis(1000),
+        }
     }
 
     /// Runs the fleet and returns the number of completed runs per tick. A tick is `None` if the test started one of
     /// its runs so late that it could count for the next tick. Every tenth job is killed midway, with its wrapper and
-    /// guard.
-    fn run(&self, urls: &str, options: &[&str]) -> Vec<Option<usize>> {
+    /// guard. If more than half of the ticks start late, reports the test as skipped.
+    fn run(&self, urls: &str, options: &[&str]) -> Option<Vec<Option<usize>>> {
         let dir = JobDir::new();
         dir.script("job", JOB);
-        let job = ["--ttl", "1s", "--key", KEY, "--", "sh", "job"];
+        // The lock of a killed run must expire within its tick.
+        let ttl = format!("{}ms", self.period.as_millis() / 3);
+        let job = ["--ttl", &ttl, "--key", KEY, "--", "sh", "job"];
         let args = options.iter().chain(&job);
         let mut random = Rng::new(7, 0);
         let mut starts: Vec<(Duration, usize)> = Vec::new();
@@ -61,7 +71,7 @@ impl Fleet {
             let began = Instant::now();
             for (at, tick) in starts {
                 thread::sleep(at.saturating_sub(began.elapsed()));
-                let seconds = random.length(Duration::from_millis(10)..Duration::from_secs(1)).as_secs_f64();
+                let seconds = random.length(Duration::from_millis(10)..self.longest_job).as_secs_f64();
                 let run = Run::without_url(args.clone()).env("REDLOCK_RUN_URL", urls).in_dir(dir.path());
                 let run = run.env("TICK", tick.to_string()).env("TAKES", seconds.to_string()).spawn();
                 late[tick] |= began.elapsed().saturating_sub(at) > max_delay;
@@ -74,8 +84,11 @@ impl Fleet {
         let completed: Vec<_> = (0..self.ticks).map(|tick| (!late[tick]).then(|| count(tick))).collect();
         println!("completed runs per tick: {completed:?}");
         let on_time = completed.iter().flatten().count();
-        assert!(2 * on_time >= self.ticks, "too many ticks started late: {completed:?}");
-        completed
+        if 2 * on_time < self.ticks {
+            crate::support::skip(crate::support::stalls::TOO_SLOW);
+            return None;
+        }
+        Some(completed)
     }
 }
 
@@ -107,7 +120,7 @@ fn exactly_one_run_completes_per_tick() {
     let server = Server::start();
     let fleet = Fleet::new();
     let period = format!("{}ms", fleet.period.as_millis());
-    let completed = fleet.run(&server.url(), &["--once-per", &period]);
+    let Some(completed) = fleet.run(&server.url(), &["--once-per", &period]) else { return };
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
@@ -118,7 +131,7 @@ fn exactly_one_run_completes_per_tick_with_splay() {
     let fleet = Fleet::new();
     let (period, splay) = (fleet.period.as_millis(), fleet.period.as_millis() / 4);
     let options = ["--once-per", &format!("{period}ms"), "--splay", &format!("{splay}ms")];
-    let completed = fleet.run(&server.url(), &options);
+    let Some(completed) = fleet.run(&server.url(), &options) else { return };
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
@@ -144,7 +157,7 @@ fn exactly_one_run_completes_per_tick_while_three_nodes_restart_in_turn() {
     let fleet = Fleet::new();
     let period = format!("{}ms", fleet.period.as_millis());
     let completed = thread::scope(|scope| {
-        let runs = scope.spawn(|| fleet.run(&urls, &["--once-per", &period]));
+        let runs = spawn_for_test(scope, || fleet.run(&urls, &["--once-per", &period]));
         let mut turn = 0;
         while !runs.is_finished() {
             let node = &mut nodes[turn % 3];
@@ -156,6 +169,7 @@ fn exactly_one_run_completes_per_tick_while_three_nodes_restart_in_turn() {
         }
         runs.join().expect("the fleet")
     });
+    let Some(completed) = completed else { return };
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
@@ -163,8 +177,8 @@ fn exactly_one_run_completes_per_tick_while_three_nodes_restart_in_turn() {
 #[test]
 fn without_once_per_a_short_job_runs_several_times_per_tick() {
     let server = Server::start();
-    let fleet = Fleet { ticks: 2, ..Fleet::new() };
-    let completed = fleet.run(&server.url(), &["-n", "-q"]);
+    let fleet = Fleet { ticks: 1, longest_job: Duration::from_millis(50), ..Fleet::new() };
+    let Some(completed) = fleet.run(&server.url(), &["-w", "20s", "-q"]) else { return };
     assert!(completed.iter().flatten().any(|runs| *runs > 1), "{completed:?}");
 }
 

@@ -284,6 +284,7 @@ fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
     if !slow_tests_are_wanted() {
         return;
     }
+    crate::support::crowd();
     let (server, dir) = (Server::start_with(&["--maxclients", "4000"]), JobDir::new());
     let reader = "redlock-run -q -s -k job -c 'echo $$ >>started; exec sleep 600'; echo $? >>ended";
     // Two cores cannot start the unoptimised program faster than this beside the renewals. Newcomers then fail to connect.

@@ -49,10 +49,7 @@ fn in_namespace<T>(enter: impl FnOnce() -> io::Result<T> + Send, body: impl FnOn
         Ok(_resources) => body(),
         Err(error) => super::skip(&format!("name resolution cannot be overridden here: {error}")),
     };
-    let ended = thread::scope(|scope| scope.spawn(in_namespace).join());
-    if let Err(panic) = ended {
-        std::panic::resume_unwind(panic);
-    }
+    super::lanes::on_another_thread(in_namespace);
 }
 
 /// Resources that must stay alive while names are resolved.

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::UdpSocket;
 use std::os::fd::AsRawFd as _;
-use std::panic::resume_unwind;
 use std::sync::OnceLock;
 use std::thread;
 
@@ -28,7 +27,7 @@ pub(crate) fn on_another_host<T: Send>(work: impl FnOnce() -> T + Send) -> T {
         enter_new_network().expect("a network namespace");
         work()
     };
-    thread::scope(|scope| scope.spawn(in_namespace).join()).unwrap_or_else(|panic| resume_unwind(panic))
+    super::lanes::on_another_thread(in_namespace)
 }
 
 /// Moves this thread, and processes that it starts later, into a new network namespace with only a loopback interface.

@@ -8,9 +8,10 @@
 
 use std::cell::OnceCell;
 use std::num::NonZero;
+use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::SeqCst};
 use std::sync::{LazyLock, Mutex};
-use std::thread;
+use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
 use nix::libc;
@@ -29,7 +30,7 @@ static USUAL: Lane = Lane::new(2, 12);
 static CROWDS: Lane = Lane::new(0, 1);
 
 thread_local! {
-    /// Is set once the thread may work. A thread of [`in_parallel`] shares the place of its test, and has `None`.
+    /// Is set once the thread may work. A further thread of a test shares its place, and has `None`.
     static PLACE: OnceCell<Option<Place>> = const { OnceCell::new() };
 }
 
@@ -73,13 +74,11 @@ pub(crate) fn crowd() {
 #[allow(dead_code)] // Not used by the other test programs.
 pub(crate) fn in_parallel(count: u32, trial: impl Fn(u32) + Sync) {
     const THREADS: u32 = 12;
-    enter();
     let next = AtomicU32::new(0);
     let work = |needs_room: bool| {
-        PLACE.with(|place| drop(place.set(None)));
         while next.load(SeqCst) < count {
             if needs_room && !has_room() {
-                thread::sleep(INTERVAL * THREADS);
+                thread::sleep(INTERVAL * 2 * THREADS);
                 continue;
             }
             let number = next.fetch_add(1, SeqCst);
@@ -88,16 +87,32 @@ pub(crate) fn in_parallel(count: u32, trial: impl Fn(u32) + Sync) {
             }
         }
     };
-    // With the test's name, a trial can report the test as skipped.
-    let name = thread::current().name().unwrap_or_default().to_owned();
     thread::scope(|scope| {
         for worker in 0..THREADS.min(count) {
-            let builder = thread::Builder::new().name(name.clone());
-            builder.spawn_scoped(scope, move || work(worker > 0)).expect("a thread");
+            spawn_for_test(scope, move || work(worker > 0));
             // The next thread must see the load of this one.
             thread::sleep(INTERVAL * 2);
         }
     });
+}
+
+/// Does `work` on a thread of its own, and returns its result.
+pub(super) fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    thread::scope(|scope| spawn_for_test(scope, work).join()).unwrap_or_else(|panic| resume_unwind(panic))
+}
+
+/// Starts a thread that shares the place of the present test. It has the test's name, so it can report a skip.
+pub(crate) fn spawn_for_test<'scope, T: Send + 'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    work: impl FnOnce() -> T + Send + 'scope,
+) -> ScopedJoinHandle<'scope, T> {
+    enter();
+    let builder = thread::Builder::new().name(thread::current().name().unwrap_or_default().to_owned());
+    let in_place = || {
+        PLACE.with(|place| drop(place.set(None)));
+        work()
+    };
+    builder.spawn_scoped(scope, in_place).expect("a thread")
 }
 
 impl Lane {
@@ -115,7 +130,7 @@ impl Lane {
         self.waiting.fetch_add(1, SeqCst);
         let _turn = self.turn.lock().expect("not poisoned");
         while !(is_open() && self.takes_another()) {
-            thread::sleep(INTERVAL * 2);
+            thread::sleep(INTERVAL * 4);
         }
         self.running.fetch_add(1, SeqCst);
         self.waiting.fetch_sub(1, SeqCst);

@@ -6,7 +6,7 @@ use super::jobs::KEY;
 use super::proc::Process;
 use super::server::Server;
 use super::stalls;
-use super::wait::{SOON, wait_until};
+use super::wait::{SOON, wait_until, watch_until};
 
 /// When the lease ends, by the wall clock that server and test share. If it has ended already, returns the current time.
 #[track_caller]
@@ -24,7 +24,7 @@ pub(crate) fn end_of_lease(server: &Server) -> SystemTime {
 #[track_caller]
 pub(crate) fn last_seen_alive(processes: &[Process]) -> SystemTime {
     let mut last = SystemTime::UNIX_EPOCH;
-    wait_until("the job's processes are dead", SOON, || {
+    watch_until("the job's processes are dead", || {
         let before = SystemTime::now();
         let dead = processes.iter().all(Process::is_dead);
         if !dead {
@@ -55,7 +55,7 @@ pub(crate) fn assert_dead_before(end: SystemTime, processes: &[Process]) {
 /// Waits until all of `processes` are dead, and asserts that the lock was held until then.
 #[track_caller]
 pub(crate) fn assert_held_until_dead(server: &Server, processes: &[Process]) {
-    wait_until("the job's processes are dead", SOON, || {
+    watch_until("the job's processes are dead", || {
         let held = server.redis.exists(KEY);
         // Check the processes after the key: a process that is alive now was also alive when the key was read.
         let dead = processes.iter().all(Process::is_dead);

@@ -1,16 +1,19 @@
 //! A started run, which a test can observe and signal. Dropping it kills the run and its whole job.
 
 use std::fs::File;
+use std::os::fd::{AsFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::fs::FileExt as _;
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
+use nix::libc;
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::Signal;
 
 use super::client::Client;
 use super::outcome::Outcome;
 use super::proc::{self, Process};
-use super::wait::{SOON, wait_for, wait_until};
+use super::wait::{SOON, wait_until};
 
 /// A timeout that no passing test reaches. Use `Outcome::within` to check how long a run takes.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -136,19 +139,33 @@ impl Running {
     /// Waits for the run to exit. Panics after `LIMIT`.
     #[track_caller]
     pub(crate) fn finish(&mut self) -> Outcome {
-        let end = Instant::now() + LIMIT;
-        let status = wait_for("the run exits", LIMIT + SOON, || {
-            let status = self.status();
-            assert!(
-                status.is_some() || Instant::now() < end,
-                "still running after {LIMIT:?}: {}\nstdout {:?}\nstderr {:?}",
-                self.command_line,
-                self.stdout_so_far(),
-                self.stderr_so_far()
-            );
-            status
-        });
+        let has_exited = self.status().is_some() || self.exits_within(LIMIT);
+        assert!(
+            has_exited,
+            "still running after {LIMIT:?}: {}\nstdout {:?}\nstderr {:?}",
+            self.command_line,
+            self.stdout_so_far(),
+            self.stderr_so_far()
+        );
+        let status = self.status().expect("a run that has exited");
         self.outcome(status)
+    }
+
+    /// Sleeps until the wrapper exits. Tests wait for thousands of runs, so polling would cost much of their time.
+    fn exits_within(&mut self, limit: Duration) -> bool {
+        // SAFETY: pidfd_open(2) touches no memory, and nobody else owns the descriptor that it returns.
+        let pidfd = unsafe {
+            let fd = libc::syscall(libc::SYS_pidfd_open, self.pid(), 0);
+            RawFd::try_from(fd).ok().filter(|fd| *fd >= 0).map(|fd| OwnedFd::from_raw_fd(fd))
+        };
+        let end = Instant::now() + limit;
+        while self.status().is_none() && Instant::now() < end {
+            // Before Linux 5.3 there is no descriptor, and the short timeout alone ends each wait.
+            let mut exit: Vec<_> =
+                pidfd.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)).collect();
+            let _ = poll(&mut exit, if pidfd.is_some() { 1000_u16 } else { 5 });
+        }
+        self.status().is_some()
     }
 
     fn outcome(&self, status: ExitStatus) -> Outcome {

@@ -10,7 +10,7 @@ pub(crate) const SOON: Duration = Duration::from_secs(20);
 /// The pause between two checks of a condition. It grows with the time since `began`, because many tests poll
 /// at once and a check may read all of /proc.
 fn poll_interval(began: Instant) -> Duration {
-    (began.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(10))
+    (began.elapsed() / 10).clamp(Duration::from_millis(3), Duration::from_millis(25))
 }
 
 /// Waits until `condition` holds; panics, naming `what`, when it does not within `limit`.
@@ -30,6 +30,16 @@ pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut check: impl FnMut() -
         assert!(began.elapsed() < limit, "timed out after {limit:?} waiting for: {what}");
         // Poll, because an arbitrary condition has no event to wait for.
         thread::sleep(poll_interval(began));
+    }
+}
+
+/// Like [`wait_until`] with [`SOON`], but checks often however long it waits, because the moment matters.
+#[track_caller]
+pub(crate) fn watch_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !condition() {
+        assert!(began.elapsed() < SOON, "timed out after {SOON:?} waiting for: {what}");
+        thread::sleep(Duration::from_millis(5));
     }
 }
 
