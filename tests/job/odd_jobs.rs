@@ -180,7 +180,7 @@ fn at_the_process_limit_a_renewal_tries_the_last_known_address() {
         Run::of("setpriv", [&[&*reuid, "--regid=65534", "--clear-groups"], args].concat()).in_dir(dir.path())
     };
     let (program, url) = (crate::support::scratch::program(), format!("localhost:{}", server.port()));
-    let mut run = as_user(&[&program, "--url", &url, "--ttl", "4s", "--key", KEY, "-c", SLEEPS]).spawn();
+    let mut run = as_user(&[program, "--url", &url, "--ttl", "4s", "--key", KEY, "-c", SLEEPS]).spawn();
     run.job();
     await_renewal(&server);
     as_user(&["prlimit", "--nproc=1", "--pid", &run.pid().to_string()]).finish().expect_status(0);

@@ -143,7 +143,7 @@ fn an_image_without_zone_data_has_utc_and_rules_but_no_names() {
     let server = Server::start();
     let run = |expression: &str| {
         let script = "for folder in /etc /usr/share; do mount -t tmpfs none $folder || exit; done
-            exec redlock-run -q --schedule \"$0\" --key \"$0\" -c 'echo $REDLOCK_RUN_TICK'";
+            unset TZ; exec redlock-run -q --schedule \"$0\" --key \"$0\" -c 'echo $REDLOCK_RUN_TICK'";
         let args = ["--map-root-user", "--mount", "sh", "-c", script, expression];
         Run::of("unshare", args).env("REDLOCK_RUN_URL", server.url()).finish()
     };
