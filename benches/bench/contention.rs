@@ -23,7 +23,7 @@ pub(crate) fn show(server: &Server, etcd: Option<&Etcd>) {
     let contenders: [(&str, Option<Vec<String>>); 4] = [
         ("flock FILE", Some(["/usr/bin/flock", "flock.lock"].map(str::to_owned).into())),
         ("redlock-run, TCP", Some(ours(program()))),
-        ("OLD, TCP", std::env::var("OLD").ok().filter(|old| !old.is_empty()).map(ours)),
+        ("OLD, TCP", crate::old_programs().pop().map(ours)),
         ("etcdctl lock, TCP", etcd.map(|etcd| etcd.lock.clone())),
     ];
     let mut rows: Vec<_> = contenders

@@ -67,7 +67,7 @@ pub(crate) fn compare(server: &Server, etcd: Option<&Etcd>, rounds: usize) {
     let tls = format!("rediss://127.0.0.1:{}", server.tls_port);
     let program = &program();
     // Another build to compare with.
-    let old = std::env::var("OLD").unwrap_or_default();
+    let old = crate::old_programs().pop().unwrap_or_default();
     let idiom = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/idiom.sh");
     let unix = Server::URL;
     let mut contenders = vec![

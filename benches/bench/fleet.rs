@@ -124,13 +124,7 @@ impl Fleet<'_> {
 
     /// In percent of a processor.
     fn busy_while_watching(&self, length: Duration) -> f64 {
-        let used = || {
-            let info = self.server.ask("INFO cpu");
-            ["used_cpu_sys:", "used_cpu_user:"]
-                .iter()
-                .filter_map(|name| number_after(&info, name))
-                .sum::<f64>()
-        };
+        let used = || self.server.cpu_seconds();
         let (before, mut watch) = (used(), start(Server::URL, "status --watch"));
         sleep(length);
         watch.kill().and_then(|()| watch.wait()).expect("a child");

@@ -18,7 +18,7 @@ pub(crate) fn show(server: &Server) {
     let program = crate::cycle::program();
     row(server, "1 holder", &program, 1);
     row(server, "1000 holders", &program, 1000);
-    if let Some(old) = std::env::var("OLD").ok().filter(|old| !old.is_empty()) {
+    if let Some(old) = crate::old_programs().pop() {
         row(server, "1000 holders, OLD", &old, 1000);
     }
 }

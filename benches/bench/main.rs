@@ -1,10 +1,13 @@
 //! `make bench`: what a run costs beside flock(1), a C program and the redis-cli idiom; how fast a
 //! lock passes from one waiter to the next, also over a slow link; what idle holders cost.
-//! Last comes what the verbs cost in a large fleet: `ONLY=fleet` leaves out the rest, and fewer `ROUNDS` shrink it.
+//! Last come what the verbs cost in a large fleet, and what the alert costs Redis. `ONLY=fleet` or `ONLY=alert` leaves out
+//! the rest, and fewer `ROUNDS` shrink those two. `OLD` lists other programs to compare with, with colons between their
+//! absolute paths. The alert's table shows all of them, and the other tables the last.
 //!
 //! No limits are enforced: the machine it runs on decides the absolute figures, so read the ratios,
 //! which come from one and the same run. `ROUNDS` (default 1000) sets the length of the first table.
 
+mod alert;
 mod contention;
 mod cost;
 mod cycle;
@@ -37,12 +40,17 @@ fn main() -> ExitCode {
             return ExitCode::from(64);
         }
     };
-    let server = Server::start();
-    let etcd = etcd::Etcd::start();
-    if etcd.is_none() {
-        eprintln!("bench: etcdctl lock is left out: etcd and etcdctl are not on the PATH");
+    let only = env::var("ONLY").unwrap_or_default();
+    if !["", "fleet", "alert"].contains(&only.as_str()) {
+        eprintln!("bench: ONLY must be fleet or alert");
+        return ExitCode::from(64);
     }
-    if env::var("ONLY").as_deref() != Ok("fleet") {
+    let server = Server::start();
+    if only.is_empty() {
+        let etcd = etcd::Etcd::start();
+        if etcd.is_none() {
+            eprintln!("bench: etcdctl lock is left out: etcd and etcdctl are not on the PATH");
+        }
         cycle::compare(&server, etcd.as_ref(), rounds);
         contention::show(&server, etcd.as_ref());
         slow_link::show(&server, etcd.as_ref());
@@ -51,6 +59,17 @@ fn main() -> ExitCode {
         handoff::show(&server);
         holders::show(&server);
     }
-    fleet::show(&server, rounds);
+    if only != "alert" {
+        fleet::show(&server, rounds);
+    }
+    if only != "fleet" {
+        alert::show(&server, rounds);
+    }
     ExitCode::SUCCESS
+}
+
+/// The paths in `OLD`.
+fn old_programs() -> Vec<String> {
+    let paths = env::var("OLD").unwrap_or_default();
+    paths.split(':').filter(|path| !path.is_empty()).map(str::to_owned).collect()
 }

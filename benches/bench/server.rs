@@ -82,6 +82,18 @@ impl Server {
         number_after(&self.ask("INFO commandstats"), &format!("cmdstat_{command}:calls="))
     }
 
+    /// The number with this `name` in a `section` of INFO.
+    pub(crate) fn figure(&self, section: &str, name: &str) -> f64 {
+        let info = self.ask(&format!("INFO {section}"));
+        let figure = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
+        figure.expect("INFO has this figure")
+    }
+
+    /// The CPU time that the server has used since its start.
+    pub(crate) fn cpu_seconds(&self) -> f64 {
+        self.figure("cpu", "used_cpu_sys") + self.figure("cpu", "used_cpu_user")
+    }
+
     /// How many clients are blocked in BLPOP.
     pub(crate) fn blocked(&self) -> u32 {
         number_after(&self.ask("INFO clients"), "blocked_clients:")

@@ -28,7 +28,7 @@ pub(crate) fn show(server: &Server, etcd: Option<&Etcd>) {
             [&program, "--url", &url, "--key", "far", "--"].map(str::to_owned).into()
         })
     };
-    let old = std::env::var("OLD").ok().filter(|old| !old.is_empty());
+    let old = crate::old_programs().pop();
     let rows = [
         ("redlock-run", Some((ours(program()), server.port))),
         ("OLD", old.map(|old| (ours(old), server.port))),

@@ -99,3 +99,14 @@ fn a_missing_command_that_is_excused_for_now_does_not_hide_that_of_the_tick_befo
     server.redis.send(&["MSET", "job:last", runs[0].trim_end(), "job:runs", &runs.concat()]);
     Run::on(&server, ["status", "--failed"]).finish().stdout_contains("exit 127").expect_status(1);
 }
+
+#[test]
+fn a_crashed_daemon_is_found_behind_the_runs_of_another_program() {
+    let server = Server::start();
+    let run = |line: &str| Run::on(&server, line.split(' ')).finish().any_output();
+    run("-qk beat --standby false").expect_status(1);
+    for _ in 0..12 {
+        run("-qk beat true").expect_status(0);
+    }
+    run("status --failed").stdout_contains("beat: last run exit 1").expect_status(1);
+}
