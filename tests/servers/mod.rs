@@ -2,6 +2,8 @@
 
 /// Missing ACL permissions.
 mod acl;
+/// `check` on servers that lack a feature.
+mod check_features;
 /// What `check` must not overlook, and what it must not leave behind.
 mod check_honesty;
 /// A Redis Cluster.
