@@ -36,21 +36,36 @@ fn code_in<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]
     }
 }
 
-/// Whether `code` has `&>` outside quotes and comments.
+/// Whether `code` surely has the operator `&>`. A false warning would have cron send a mail for every run, so the search
+/// ends at a here-document, and at a substitution whose end is not obvious.
 fn redirects_as_in_bash(code: &[u8]) -> bool {
-    let (mut rest, mut quote, mut previous) = (code.iter().copied().peekable(), None, b' ');
-    while let Some(byte) = rest.next() {
-        match (quote, byte) {
-            (Some(open), _) if open == byte => quote = None,
-            (None | Some(b'"'), b'\\') => drop(rest.next()),
-            (None, b'\'' | b'"') => quote = Some(byte),
-            (None, b'#') if previous.is_ascii_whitespace() => quote = Some(b'\n'),
-            (None, b'&') if previous != b'&' && rest.peek() == Some(&b'>') => return true,
+    let (mut rest, mut quote, mut previous) = (code, None, b' ');
+    while let [byte, after @ ..] = rest {
+        let mut skipped = Some(0);
+        match (quote, *byte, after.first()) {
+            (Some(open), ..) if open == *byte => quote = None,
+            (None | Some(b'"'), b'\\', Some(_)) => skipped = Some(1),
+            (None | Some(b'"'), b'$', Some(b'(')) => skipped = plain_until(b')', &after[1..]).map(|n| n + 1),
+            (None | Some(b'"'), b'$', Some(b'{')) => skipped = plain_until(b'}', &after[1..]).map(|n| n + 1),
+            (None | Some(b'"'), b'`', _) => skipped = plain_until(b'`', after),
+            (None, b'<', Some(b'<')) => return false,
+            (None, b'\'' | b'"', _) => quote = Some(*byte),
+            (None, b'#', _) if b" \t\n;&|()".contains(&previous) => quote = Some(b'\n'),
+            (None, b'&', Some(b'>')) if previous != b'&' => return true,
             _ => {}
         }
-        previous = byte;
+        let Some(skipped) = skipped else { return false };
+        (rest, previous) = (&after[skipped..], *byte);
     }
     false
+}
+
+/// The length of `code` up to and including `end`, unless something in between could give `end` another meaning.
+fn plain_until(end: u8, code: &[u8]) -> Option<usize> {
+    let inside = &code[..code.iter().position(|byte| *byte == end)?];
+    let is_plain = !inside.iter().any(|byte| b"'\"`\\({#<".contains(byte))
+        && !inside.windows(4).any(|word| word == b"case");
+    is_plain.then_some(inside.len() + 1)
 }
 
 #[cfg(test)]
@@ -59,9 +74,14 @@ mod tests {
 
     #[test]
     fn only_the_bare_operator_counts() {
-        for code in
-            ["job &>log", "job&>>log", r"job '\' &> log", "job \"it's\" a#b &>log", "# it's\njob &>log"]
-        {
+        for code in [
+            "job &>log",
+            "job&>>log",
+            r"job '\' &> log",
+            "job \"it's\" a#b &>log",
+            "# it's\njob &>log",
+            "job \"${HOME}\" $(date +%F) `id` &>log",
+        ] {
             assert!(redirects_as_in_bash(code.as_bytes()), "{code}");
         }
         for code in [
@@ -72,6 +92,13 @@ mod tests {
             "job &&>done",
             "job # &>log",
             "a & >b",
+            "job;# &>log",
+            "job ${x:-&>}",
+            r#"x="$(echo hi | sed "s/.*/<&>/")""#,
+            r#"x="`sed "s/.*/<&>/"`""#,
+            r#"x="${y:-"&>"}""#,
+            r#"x="$(case a in a) echo "&>";; esac)""#,
+            "cat <<END\n&>\nEND",
         ] {
             assert!(!redirects_as_in_bash(code.as_bytes()), "{code}");
         }

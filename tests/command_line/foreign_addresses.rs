@@ -63,7 +63,7 @@ fn a_parameter_is_accepted_if_it_asks_for_what_is_done_anyway() {
         (&secure, "?skip_verify=true", "--cacert FILE"),
         (&secure, "#insecure", "--cacert FILE"),
         (&secure, "?ssl_ca_certs=/etc/ca.pem", "--cacert FILE"),
-        (&plain, "?family=6", "unknown parameter 'family'"),
+        (&plain, "?family=5", "unknown parameter 'family'"),
     ] {
         run(url, query).stderr_contains(hint).expect_status(78);
     }

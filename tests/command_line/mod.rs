@@ -34,6 +34,8 @@ mod endless_input;
 mod flock;
 /// Addresses and certificates as other clients write them.
 mod foreign_addresses;
+/// What guesses at a mistake must not reject what is correct.
+mod guesses;
 /// What we print can be followed without harm.
 mod harmless_hints;
 /// The short and the long help.

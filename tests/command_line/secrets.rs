@@ -48,7 +48,7 @@ fn a_url_in_the_place_of_a_command_or_a_value_is_shown_without_its_password() {
             ("-k a URL true", "put --url before", 127),
             ("stop job URL", "'redis://u:…@127.0.0.1:1'", 64),
             ("-k a --ttl URL true", "'redis://u:…@127.0.0.1:1'", 64),
-            ("-k a --password-file URL true", "'redis://u:…@127.0.0.1:1'", 78),
+            ("-k a --password-file URL true", "the name is not shown", 78),
             ("stop URL", "put --url before", 1),
             ("forget URL", "put --url before", 1),
         ] {
