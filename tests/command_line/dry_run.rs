@@ -9,7 +9,7 @@ use crate::support::bash::Bash;
 use crate::support::cluster::Cluster;
 use crate::support::jobs::{holding, write_executable, zone_at_three};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Outcome, Run, Running, Server, wait_until};
+use crate::support::{JobDir, Outcome, Run, Running, Server, skip, wait_until};
 use Does::{Fails, Runs, Skips, Waits};
 
 #[derive(Clone, Copy, Debug)]
@@ -215,6 +215,56 @@ fn a_free_lock_that_is_the_turn_of_a_waiter() {
         .expect_status(0);
     scene.compare("-k job -n ./job", Runs, "is free");
     waiter.signal(SIGKILL);
+}
+
+#[test]
+fn behind_waiters_that_accept_some_or_all_slots() {
+    for (waits_for, line, does, reason) in [
+        ("acquire --ttl 1h job:slot:1", "--slots 3", Runs, "of lock 'job' is free"),
+        ("-k job true", "--slots 3", Runs, "of lock 'job' is free"),
+        ("-k job true", "--slots 1", Waits, "is held by"),
+        ("-k job true", "--shared", Waits, "is held by"),
+        ("-k job --slots 2 true", "--slots 3", Runs, "slot 3 of lock 'job' is free"),
+        ("-k job --slots 2 true", "--slots 2", Waits, "is held by"),
+        ("-k job --slots 2 true", "--slots 2 -n", Skips(75), "is held by"),
+    ] {
+        let scene = Scene::new(1);
+        scene.prepare("acquire -n --ttl 1h job job:slot:2");
+        let waiter = scene.run(waits_for).spawn();
+        freeze(&waiter, &scene.servers[0]);
+        scene.compare(&format!("-k job {line} ./job"), does, reason);
+        waiter.signal(SIGKILL);
+    }
+}
+
+#[test]
+fn behind_the_expired_entry_of_a_dead_waiter() {
+    for scene in [1, 3].map(Scene::new) {
+        for line in ["-k job ./job", "-k job --shared ./job", "-k job --newest 1 ./job"] {
+            for server in &scene.servers {
+                server.redis.send(&["ZADD", "job:intent", "0", "00000000000000000001 1 - {}"]);
+                server.redis.send(&["EXPIRE", "job:intent", "3600"]);
+            }
+            scene.compare(line, Runs, "lock 'job' ");
+        }
+    }
+}
+
+#[test]
+fn it_names_the_zone_of_the_host_as_status_does() {
+    let Ok(zone) = fs::read_link("/etc/localtime") else { return skip("/etc/localtime is no link") };
+    let Some((_, name)) = zone.to_str().and_then(|path| path.rsplit_once("zoneinfo/")) else {
+        return skip("/etc/localtime does not lead into the zone data");
+    };
+    let server = Server::start();
+    let output = |line: &str| {
+        let output = Run::on(&server, line.split(' ')).into_command().env_remove("TZ").output();
+        String::from_utf8(output.expect("the program").stdout).expect("a text")
+    };
+    let dry = output("--dry-run -k job --schedule @yearly true");
+    output("-k job --schedule @yearly true");
+    let status = output("status --json job");
+    assert!(dry.contains(&format!("({name})")) && status.contains(name), "{dry}{status}");
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub(crate) mod documentation;
 mod dry_run;
 /// Files without an end, and values of absurd size.
 mod endless_input;
+/// `--verbose` and the alert explain what happens.
+mod explanations;
 /// Lines that were written for flock(1).
 mod flock;
 /// Addresses and certificates as other clients write them.

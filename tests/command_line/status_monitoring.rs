@@ -120,7 +120,7 @@ fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
     both.stdout_contains("job: last run exit 3, ").stdout_contains("; was due ").expect_status(1);
 
     Run::on(&server, ["acquire", "--ttl", "1h", KEY]).finish().any_output().expect_status(0);
-    overdue(&[]).stdout_contains("; paused for ").expect_status(1);
+    overdue(&[]).stdout_contains("; held for ").expect_status(1);
     server.redis.send(&["DEL", KEY]);
 
     // A running job is not overdue, unless it started so long ago that it seems to hang.
