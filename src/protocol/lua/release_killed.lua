@@ -14,6 +14,7 @@
 --
 -- Replies {'ours' or 'not ours', the ticket of the waiter that the client must wake or ''}.
 local conditions = require('conditions')
+local fence = require('fence')
 local history = require('history')
 local lock_key = require('lock_key')
 local server = require('server')
@@ -25,6 +26,7 @@ local token, tick_record, tick_ttl = ARGV[1], ARGV[2], tonumber(ARGV[3])
 local lock = lock_key.read(keys.lock)
 local outcome = lock_key.release_or_end_delay(keys, lock, token)
 if outcome.err then return outcome end
+if outcome.is_free then fence.mark_release(keys.fence) end
 
 local record = history.record_of_killed(keys, lock, token)
 if record then history.add_end(keys, record, tick_ttl) end

@@ -1,11 +1,11 @@
-//! Real losses of data under daemons and scheduled jobs that need some time to exit.
+//! Real losses of data under daemons, scheduled jobs and steps that need some time to exit.
 
 use std::time::Instant;
 
 use crate::lock::waiters::QUEUE;
 use crate::support::jobs::{KEY, zone_at_three};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Mode, Proxy, Run, Running, Server, stalls, trials, wait_until};
+use crate::support::{JobDir, Mode, Proxy, Run, Running, Server, in_parallel, stalls, trials, wait_until};
 
 /// Needs 3 s to exit. The kernel tells whether two jobs live at once, because each keeps a file locked until it exits.
 const SLOW_TO_EXIT: &str = "exec 9>>alive; flock -n 9 || echo $$ >>overlaps
@@ -14,21 +14,22 @@ trap 'sleep 3 9>&-; exit' TERM; echo $$ >>started; while :; do sleep 0.05 9>&-; 
 struct Hosts {
     dir: JobDir,
     url: String,
-    options: &'static [&'static str],
+    /// The shell command of each host. `$0` is the job.
+    script: &'static str,
     zone: String,
 }
 
 impl Hosts {
-    fn new(url: &str, options: &'static [&'static str]) -> Self {
+    fn new(url: &str, script: &'static str) -> Self {
         let dir = JobDir::new();
         dir.script("started", "");
         dir.script("overlaps", "");
-        Self { dir, url: url.to_owned(), options, zone: zone_at_three() }
+        Self { dir, url: url.to_owned(), script, zone: zone_at_three() }
     }
 
     fn spawn(&self) -> Running {
-        let line = [self.options, &["--url", &self.url, "-k", KEY, "--", "sh", "-c", SLOW_TO_EXIT]].concat();
-        Run::without_url(line).env("TZ", &self.zone).in_dir(self.dir.path()).spawn()
+        let host = Run::of("sh", ["-c", self.script, SLOW_TO_EXIT]).env("REDLOCK_RUN_URL", &self.url);
+        host.env("TZ", &self.zone).in_dir(self.dir.path()).spawn()
     }
 
     fn count(&self, file: &str) -> usize {
@@ -50,12 +51,31 @@ impl Hosts {
     }
 }
 
-const NIGHTLY: &[&str] = &["--schedule", "0 3 * * *", "--wait", "1m"];
+const NIGHTLY: &str = r#"exec redlock-run --schedule '0 3 * * *' --wait 1m -k job -c "$0""#;
+const DAEMON: &str = r#"exec redlock-run --standby -k job -c "$0""#;
+const PIPELINE: &str = r#"token=$(redlock-run acquire --keep-alive --ttl 1h --wait 1m job) || exit
+redlock-run --token "$token" -k job -c "$0"; status=$?
+redlock-run release --token "$token" job; exit $status"#;
+
+#[test]
+fn a_waiting_pipeline_does_not_overlap_with_a_step_when_redis_restarts_empty() {
+    in_parallel(trials(2), |_| {
+        let mut server = Server::start();
+        let redis = server.redis.clone();
+        Hosts::new(&server.url(), PIPELINE).take_turns(
+            || redis.calls("blpop") > 0,
+            || {
+                server.kill();
+                server.start_again();
+            },
+        );
+    });
+}
 
 #[test]
 fn supervised_daemons_do_not_overlap_in_an_empty_restart_if_the_standbys_have_seen_the_leader() {
     let mut server = Server::start();
-    let hosts = Hosts::new(&server.url(), &["--standby"]);
+    let hosts = Hosts::new(&server.url(), DAEMON);
     let (mut runs, restarts) = ([(); 3].map(|()| hosts.spawn()), trials(2) as usize);
     for restart in 0..=restarts {
         wait_until("a new daemon leads and two hosts wait", 2 * SOON, || {

@@ -1,0 +1,50 @@
+//! Closing a lock that Redis has forgotten, while its holder's job may still run.
+
+use super::script::DELAY;
+use super::{Occupancy, TO_HOLD, worded};
+use crate::client::{Fault, Request};
+use crate::duration::millis;
+use crate::key::{Key, KeyNames};
+use redis::{Cmd, Value};
+use std::time::Duration;
+
+/// Stores a lock delay, if the node has forgotten the lock.
+pub struct StoreDelay<'a> {
+    pub key: &'a Key,
+    /// The lock as we last saw it.
+    pub forgotten: &'a Occupancy,
+    pub value: &'a [u8],
+    pub length: Duration,
+}
+
+/// The reply to a [`StoreDelay`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DelayOutcome {
+    Stored,
+    /// Somebody holds the lock, perhaps with the delay of another waiter, or no data is missing any more.
+    NotNeeded,
+    /// The records show that the forgotten holder has finished.
+    HolderHasEnded,
+}
+
+impl Request for StoreDelay<'_> {
+    type Reply = DelayOutcome;
+
+    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+        let ttl = millis(self.length).max(1);
+        DELAY.on(self.key, names).arg(&self.forgotten.fence).arg(self.value).arg(ttl).take()
+    }
+
+    fn read(&self, reply: Value) -> Result<DelayOutcome, Fault> {
+        match worded(&reply)?.0 {
+            b"yes" => Ok(DelayOutcome::Stored),
+            b"no" => Ok(DelayOutcome::NotNeeded),
+            b"ended" => Ok(DelayOutcome::HolderHasEnded),
+            _ => Err(Fault::unexpected()),
+        }
+    }
+
+    fn needs(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, TO_HOLD)
+    }
+}

@@ -1,0 +1,74 @@
+//! A planned failover loses no lock, so it delays no waiter, even if the holder leaves no record of its end.
+
+use std::time::Duration;
+
+use crate::lock::waiters::{Waiters, end};
+use crate::support::flavour::Flavour;
+use crate::support::jobs::KEY;
+use crate::support::sentinels::{MASTER, SentinelGroup};
+use crate::support::wait::{SOON, stays};
+use crate::support::{Run, wait_until};
+
+const SENTINEL: [&str; 2] = ["--sentinel", MASTER];
+
+/// Starts a waiter, fails over, calls `release` 2 s later, and expects the waiter to start without a lock delay.
+fn assert_no_delay(group: &SentinelGroup, waiters: &Waiters<'_>, release: impl FnOnce()) {
+    let mut waiter = waiters.wait("waiter", &[&SENTINEL[..], &["-w", "2m"]].concat(), ":");
+    group.fail_over();
+    let new_master = &group.servers[1];
+    stays("the lock is held", Duration::from_secs(2), || new_master.redis.exists(KEY));
+    std::thread::scope(|scope| {
+        // Sentinel would do this after about ten seconds. Until then, the waiter asks the old master.
+        let old_master = group.servers[0].redis.clone();
+        let follow = ["REPLICAOF".to_owned(), "127.0.0.1".to_owned(), new_master.port().to_string()];
+        scope.spawn(move || {
+            std::thread::sleep(Duration::from_secs(3));
+            old_master.query::<String>(&follow);
+        });
+        release();
+    });
+    wait_until("the waiter has run", 3 * SOON, || waiters.served() == "waiter");
+    let outcome = waiter.finish();
+    outcome.check(!outcome.stderr_text().contains("forgotten"), "no lock delay");
+    outcome.any_output().expect_status(0);
+}
+
+fn group() -> Option<SentinelGroup> {
+    let is_possible = Flavour::Redis6_0.needed_to("be watched by Sentinels that the tests start");
+    is_possible.then(|| SentinelGroup::start(1, None, None))
+}
+
+#[test]
+fn a_reader_that_ends_just_after_it_causes_no_delay() {
+    let Some(group) = group() else { return };
+    let waiters = Waiters::at(group.urls(), &group.servers[..1]);
+    let reader = waiters.holding(&[&SENTINEL[..], &["--shared", "--ttl", "2m"]].concat());
+    assert_no_delay(&group, &waiters, || end(reader));
+}
+
+/// `user` has the permissions of the user who releases the lock.
+fn assert_release_causes_no_delay(user: &str) {
+    let Some(group) = group() else { return };
+    for server in &group.servers {
+        server.redis.send(&format!("ACL SETUSER ci on >pw {user}").split(' ').collect::<Vec<_>>());
+    }
+    let waiters = Waiters::at(group.urls(), &group.servers[..1]);
+    let command = |args: &[&str]| -> Run { waiters.command(&[args, &SENTINEL, &[KEY]].concat()) };
+    let token = command(&["acquire", "--ttl", "1h", "-w", "20s"]).finish().stdout_text();
+    assert_no_delay(&group, &waiters, || {
+        let release = command(&["release", "--user", "ci", "--token", token.trim()]);
+        release.env("REDLOCK_RUN_PASSWORD", "pw").finish().any_output().expect_status(0);
+    });
+}
+
+#[test]
+fn a_release_just_after_it_causes_no_delay() {
+    assert_release_causes_no_delay("~* +@all");
+}
+
+#[test]
+fn a_release_by_a_user_with_the_fewest_permissions_causes_no_delay() {
+    assert_release_causes_no_delay(
+        "~job ~job:* +eval +type +pttl +getrange +zrem +del +rpush +pexpire +wait",
+    );
+}
