@@ -1,0 +1,121 @@
+//! Whether the manual admits an overlap that has followed a loss of data.
+
+use super::{Delay, End, LONGEST_DELAY, Loss, Restart};
+use crate::kernel::{ProcessId, kernel};
+use crate::rules::Excuse;
+use crate::rules::history::{History, Kind};
+use redlock_run::clock::BootTime;
+use std::time::Duration;
+
+/// The case that the manual admits, or what has gone wrong.
+type Explanation = Result<Excuse, &'static str>;
+
+/// The first grant after a loss that has got past an old holder. It decides, because later calls cannot know better.
+struct Takeover<'a> {
+    loss: &'a Loss,
+    history: &'a History,
+    /// The forgotten holder, and the call that had taken its lock. They differ for a nested run or a step.
+    old: ProcessId,
+    owner: ProcessId,
+    taker: ProcessId,
+    at: BootTime,
+    /// The last loss before the grant.
+    restart: &'a Restart,
+}
+
+impl Loss {
+    /// Why the process `new` has held the lock beside `old`. `None` unless a loss lies between their grants.
+    pub(in crate::rules) fn explain(
+        &self,
+        history: &History,
+        old: ProcessId,
+        new: ProcessId,
+    ) -> Option<Explanation> {
+        let owner = history.owner(old);
+        let new_owner = history.owner(new);
+        let since = self.granted(history, old);
+        let granted = self.granted(history, new_owner);
+        let revives = |it: &Restart| granted < it.at && it.holders.contains(&history.holds[&new_owner].token);
+        if self.restarts_in(since, self.granted(history, new)).any(revives) {
+            return Some(Ok(Excuse::SnapshotRevives));
+        }
+        let first_loss = self.restarts_in(since, granted).next()?;
+        if [owner, new_owner].iter().any(|id| history.holds[id].kind == Kind::Pause) {
+            return Some(Ok(Excuse::Pause));
+        }
+        let is_next = |(_, at): &&(ProcessId, BootTime)| (first_loss.at..=granted).contains(at);
+        let (taker, at) = self.grants.iter().find(is_next).copied().unwrap_or((new_owner, granted));
+        let restart = self.restarts_in(since, at).next_back().unwrap_or(first_loss);
+        let takeover = Takeover { loss: self, history, old, owner, taker, at, restart };
+        Some(match takeover.after_a_delay(since).unwrap_or_else(|| takeover.without_a_delay()) {
+            Ok(Excuse::Newcomer) if taker != new_owner && takeover.knows(new_owner, granted) => {
+                Ok(Excuse::AnotherRunFirst)
+            }
+            explanation => explanation,
+        })
+    }
+}
+
+impl Takeover<'_> {
+    /// `None` unless a delay for the old holder was stored `since` its grant, and has protected it until its end.
+    fn after_a_delay(&self, since: BootTime) -> Option<Explanation> {
+        let is_for_old = |delay: &&Delay| {
+            (since..=self.at).contains(&delay.from) && self.history.is_shown_as(self.old, &delay.word)
+        };
+        let mut delays = self.loss.delays.iter().filter(is_for_old);
+        let first = delays.clone().next()?;
+        // Redis rounds an expiry to milliseconds.
+        let has_waited = first.from + LONGEST_DELAY <= self.at + Duration::from_millis(2);
+        Some(match delays.next_back()?.end {
+            End::Force => Ok(Excuse::Forced),
+            End::Release if self.has_outer_run_ended() => Ok(Excuse::NestedRun),
+            _ if has_waited && self.loss.cut_off.contains(&self.old) => Ok(Excuse::HolderCutOff),
+            End::Expiry if !self.history.holds[&self.old].has_job() => Ok(Excuse::NoStep),
+            End::Expiry if has_waited => Err("the holder has not noticed its loss"),
+            End::Expiry => Err("the lock delay has expired too early"),
+            End::Release => Err("the lock delay was released too early"),
+            End::Loss => return None,
+        })
+    }
+
+    fn without_a_delay(&self) -> Explanation {
+        let owner = &self.history.holds[&self.owner];
+        let is_informed = self.knows(self.taker, self.at);
+        if self.history.calls.get(&self.taker).is_some_and(|call| call.line.starts_with("pause")) {
+            Ok(Excuse::Pause)
+        } else if self.restart.holders.contains(&owner.token) {
+            Ok(Excuse::RecentSnapshot)
+        } else if !is_informed && !self.has_an_informed_waiter_asked_first() {
+            Ok(Excuse::Newcomer)
+        } else if owner.has_job() && self.has_outer_run_ended() {
+            Ok(Excuse::NestedRun)
+        } else if is_informed {
+            Err("it has stored no lock delay")
+        } else {
+            Err("a newcomer has passed a waiter that asked first")
+        }
+    }
+
+    fn has_outer_run_ended(&self) -> bool {
+        self.old != self.owner && self.history.holds[&self.owner].until <= self.at
+    }
+
+    /// Whether `process` has seen the old holder by that `time`.
+    fn knows(&self, process: ProcessId, time: BootTime) -> bool {
+        [self.owner, self.old].iter().any(|holder| self.loss.has_shown(self.history, process, *holder, time))
+    }
+
+    /// A waiter that has given up since does not count, nor does a run with `--token`, which never waits.
+    fn has_an_informed_waiter_asked_first(&self) -> bool {
+        let after_the_loss = || self.loss.refusals.iter().filter(|refusal| refusal.at >= self.restart.at);
+        let of_taker = after_the_loss().find(|refusal| refusal.process == self.taker);
+        let taker_asked = of_taker.map_or(self.at, |refusal| refusal.at.min(self.at));
+        after_the_loss().any(|refusal| {
+            refusal.at < taker_asked
+                && refusal.has_reached_client
+                && kernel().processes[refusal.process].ended > self.at
+                && self.knows(refusal.process, self.restart.at)
+                && !self.history.calls[&refusal.process].line.contains("--token")
+        })
+    }
+}
