@@ -38,6 +38,7 @@ impl Signals {
 
     fn take(&mut self) -> Option<Arrived> {
         let info = self.0.read_signal().ok()??;
+        log::debug!("received {} from pid {}", signal_name(info.ssi_signo.cast_signed()), info.ssi_pid);
         Some(Arrived {
             signal: info.ssi_signo.cast_signed(),
             // Only the kernel can use a positive code.

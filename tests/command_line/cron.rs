@@ -115,7 +115,7 @@ fn three_hosts_complete_one_run_a_tick_though_one_is_old_and_one_dies_under_its_
     stays("the last tick is not repeated", Duration::from_secs(10), || logged("began").len() == MINUTES + 1);
 
     let history =
-        Run::of(&program, ["status", "--url", &server.url(), "--history", "report"]).finish().stdout_text();
+        Run::of(program, ["status", "--url", &server.url(), "--history", "report"]).finish().stdout_text();
     println!("{}\n{history}", job_dir.read("log"));
     let (winners, minutes): (BTreeSet<String>, Vec<u64>) = logged("ended").into_iter().unzip();
     assert_eq!(minutes, (minutes[0]..).take(MINUTES).collect::<Vec<_>>(), "one completed run a tick");

@@ -22,6 +22,8 @@ mod completions;
 mod config_file;
 /// Lines in the crontab of a real cron. It waits for the next minute, so it stands among the tests that start first.
 mod cron;
+/// `REDLOCK_RUN_DEBUG_LOG`.
+mod debug_log;
 /// Runs without a configured Redis address.
 mod default_address;
 /// The commands of the documentation.

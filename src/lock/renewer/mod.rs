@@ -1,10 +1,13 @@
-//! Keeps the lease while the job runs. This file is the main thread's side, and `thread.rs` sends the renewals.
+//! Keeps the lease while the job runs. This file is the main thread's side, `thread.rs` sends the renewals, and `timer.rs`
+//! decides when.
 
 mod events;
 mod thread;
+mod timer;
 
 pub use events::{LeaseEvent, NewOwner};
 pub use thread::OnExtended;
+pub use timer::AtLeaseEnd;
 
 use super::options::{Held, LockOptions};
 use super::start_record::StartRecorder;
@@ -18,7 +21,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use thread::{RenewerThread, first_renewal};
+use thread::RenewerThread;
+use timer::{Changes, RenewalTimer};
 
 /// When the thread cannot be started, it is tried again after this.
 const START_AGAIN: Duration = Duration::from_millis(100);
@@ -53,7 +57,7 @@ impl Renewer {
         nodes: Nodes,
         options: &LockOptions,
         held: &Held,
-        goes_on: bool,
+        at_lease_end: AtLeaseEnd,
         renewer_fds: RenewerFds,
     ) -> Self {
         let (sender, events) = channel();
@@ -62,7 +66,9 @@ impl Renewer {
             options.timing = options.timing.with_replicas();
             held.lease = options.timing.lease(held.lease.since);
         }
-        let start_by = Some(first_renewal(&options, &held));
+        let changes = if options.mode.is_shared() { Changes::ArePolled } else { Changes::AreNotified };
+        let timer = RenewalTimer::new(&options.timing, &held.lease, at_lease_end, changes);
+        let start_by = Some(timer.next_renewal());
         let thread = RenewerThread {
             nodes: Arc::new(Mutex::new(Some(nodes))),
             start_recorder: StartRecorder::never(),
@@ -70,7 +76,7 @@ impl Renewer {
             restores_from: held.lease.since,
             options,
             held,
-            goes_on,
+            timer,
             ends_at: BootTime::NEVER,
             stop: Arc::new(renewer_fds.stop),
             events: EventSender { sender, event_fd: Arc::new(renewer_fds.events) },

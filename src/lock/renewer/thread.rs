@@ -1,22 +1,22 @@
 //! The thread that extends the lease, and restores the lock on nodes that have lost it.
 
 use super::events::{EventSender, LeaseEvent, NewOwner};
-use crate::backoff::Backoff;
-use crate::client::{Answer, Fault, Interrupted, Nodes, sleep_until, sleep_until_readable};
+use super::timer::{RenewalTimer, RenewerTask, Wakeup};
+use crate::client::{Answer, Fault, Interrupted, Nodes, Subscriptions, sleep_until, sleep_until_readable};
 use crate::clock::BootTime;
-use crate::lease::{Lease, Timing};
+use crate::duration::show;
+use crate::lease::Lease;
 use crate::lock::inspect::inspect;
 use crate::lock::options::{Held, LockOptions};
 use crate::lock::round::{is_decided, too_few_answers, vote, votes, votes_with};
 use crate::lock::start_record::StartRecorder;
 use crate::protocol::{Extend, Ownership, Repair, Repaired};
 use crate::stored::Occupant;
+use log::debug;
 use nix::sys::eventfd::EventFd;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-/// A run notices `redlock-run stop` within this time, however long its lease is.
-const LISTENS_WITHIN: Duration = Duration::from_secs(4);
 
 /// A lock of `acquire --keep-alive` is restored on a node only after this time, which is longer than `redlock-run
 /// release` retries. Otherwise we could undo a release that has reached only that node so far.
@@ -25,19 +25,13 @@ const OUTLAST_RELEASE: Duration = Duration::from_secs(15);
 /// Called with each extended lease, at once and in the renewer's thread.
 pub type OnExtended = Box<dyn Fn(Lease) + Send>;
 
-/// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
-pub(super) fn first_renewal(options: &LockOptions, held: &Held) -> BootTime {
-    held.lease.since + (options.timing.renewal() / 2).min(LISTENS_WITHIN)
-}
-
 #[derive(Clone)]
 pub(super) struct RenewerThread {
     pub(super) nodes: Arc<Mutex<Option<Nodes>>>,
     pub(super) options: LockOptions,
     /// `held.lease` is updated with each renewal.
     pub(super) held: Held,
-    /// Whether the job goes on when its lease runs out.
-    pub(super) goes_on: bool,
+    pub(super) timer: RenewalTimer,
     /// No request asks for time beyond this.
     pub(super) ends_at: BootTime,
     pub(super) start_recorder: StartRecorder,
@@ -60,85 +54,84 @@ enum Extended {
 impl RenewerThread {
     /// Extends until stopped, lost, or out of time.
     pub(super) fn run(mut self, publish: &OnExtended) {
-        let mut retry = Timing::retries();
-        let mut failed = 0;
-        let mut lapsed = false;
-        let mut next = first_renewal(&self.options, &self.held);
-        let (mut notified, mut listeners) = (false, Vec::new());
-        // Rate-limits needless checks, caused by a proxy that disconnects after each reply or by a nested run.
-        let mut after_false_alarm = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
-        let mut rest = BootTime::now();
-        loop {
-            // While renewals fail, put off the record of the start, so that it takes no time from their retries.
-            let begins = if failed == 0 { self.start_recorder.due } else { BootTime::NEVER };
-            let until = if notified { BootTime::now() } else { next.min(begins) };
-            let Ok(woken) = sleep_until_readable(&listeners, until, &mut self.stop) else { return };
-            let may_be_lost = notified || woken;
-            if may_be_lost && sleep_until(rest.min(next), &mut self.stop).is_err() {
-                return;
-            }
-            let (now, lease) = (BootTime::now(), self.held.lease);
-            if now >= lease.term_at && !self.goes_on {
-                return;
-            }
-            if now >= lease.valid_until && !std::mem::replace(&mut lapsed, true) {
+        let mut subscriptions = Subscriptions::default();
+        while let Ok(wakeup) = self.sleep(&subscriptions) {
+            let now = BootTime::now();
+            let task = self.timer.task(wakeup, &self.held.lease, self.start_recorder.due, now);
+            if task != RenewerTask::Quit && self.timer.notices_lapse(&self.held.lease, now) {
                 self.events.send(LeaseEvent::Lapsed);
             }
             let nodes = Arc::clone(&self.nodes);
             // Exit if the mutex is poisoned or `stop` has taken the nodes.
             let Ok(mut nodes) = nodes.lock() else { return };
             let Some(nodes) = nodes.as_mut() else { return };
-            if !may_be_lost && now >= begins {
-                let run = (&self.options, &self.held);
-                let Ok(()) = self.start_recorder.record(nodes, run, next, &mut self.stop) else { return };
-                (notified, listeners) = nodes.listeners();
-                continue;
+            let outcome = match task {
+                RenewerTask::Quit => return,
+                RenewerTask::RecordStart => self.record_start(nodes),
+                RenewerTask::Check => self.confirm_lock(nodes, Extend::CHECK_ONLY, wakeup, publish),
+                RenewerTask::Renew => self.confirm_lock(nodes, self.ttl(), wakeup, publish),
+            };
+            if outcome.is_break() {
+                return;
             }
-            // Do not subscribe on a retry: subscribing may have caused the failure.
-            // Nor as a reader: each renewal changes the key, and would notify all the others.
-            if failed == 0 && !self.options.mode.is_shared() {
-                nodes.listen();
-            }
-            // After a notification, only check the lock. A renewal would change the key, so an outer and a nested run
-            // would notify each other endlessly. But a renewal that is due is never replaced by a check, because
-            // constant notifications would then let the lease run out.
-            let ttl = if may_be_lost && now < lease.renew_at { Extend::CHECK_ONLY } else { self.ttl() };
-            let extended = self.extend(nodes, ttl, now + lease.longest_try(now), publish);
-            (notified, listeners) = nodes.listeners();
-            match extended {
-                Err(Interrupted) => return,
-                Ok(Extended::Yes) => {
-                    failed = 0;
-                    lapsed = false;
-                    retry.reset();
-                    next = self.held.lease.renew_at;
-                    if self.options.mode.is_shared() {
-                        // A reader gets no notifications, so it must renew this often to notice `redlock-run stop`.
-                        next = next.min(self.held.lease.since + LISTENS_WITHIN);
-                    }
-                    if may_be_lost {
-                        rest = BootTime::now() + after_false_alarm.next_delay();
-                    } else {
-                        after_false_alarm.reset();
-                    }
-                }
-                Ok(Extended::Lost) => return self.lose(nodes),
-                Ok(Extended::Unknown(fault)) => {
-                    failed += 1;
-                    self.events.send(LeaseEvent::Failing(fault, failed));
-                    // The first retry comes at once: most failures are a connection that was cut while idle.
-                    next = BootTime::now();
-                    if failed > 1 {
-                        next = next + retry.next_delay();
-                    }
-                    // Do not sleep past the end of the lease.
-                    let end = if self.goes_on { lease.valid_until } else { lease.term_at };
-                    if BootTime::now() < end {
-                        next = next.min(end);
-                    }
-                }
-            }
+            subscriptions = nodes.subscriptions();
         }
+    }
+
+    /// Sleeps until a request is due, or until a notification has come and may be followed up.
+    fn sleep(&mut self, subscriptions: &Subscriptions) -> Result<Wakeup, Interrupted> {
+        let until = self.timer.next_wakeup(self.start_recorder.due);
+        if !subscriptions.was_notified
+            && !sleep_until_readable(&subscriptions.sockets, until, &mut self.stop)?
+        {
+            return Ok(Wakeup::Timer);
+        }
+        sleep_until(self.timer.earliest_check(), &mut self.stop)?;
+        Ok(Wakeup::Notification)
+    }
+
+    fn record_start(&mut self, nodes: &mut Nodes) -> ControlFlow<()> {
+        let until = self.timer.next_renewal();
+        match self.start_recorder.record(nodes, &self.options, &self.held, until, &mut self.stop) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(Interrupted) => ControlFlow::Break(()),
+        }
+    }
+
+    /// Renews the lock for `ttl`, or only checks it. Breaks if the lock is lost or the run has ended.
+    fn confirm_lock(
+        &mut self,
+        nodes: &mut Nodes,
+        ttl: Duration,
+        wakeup: Wakeup,
+        publish: &OnExtended,
+    ) -> ControlFlow<()> {
+        if self.timer.subscribes() {
+            nodes.listen();
+        }
+        let lease = self.held.lease;
+        let now = BootTime::now();
+        match self.extend(nodes, ttl, now + lease.longest_try(now), publish) {
+            Ok(Extended::Yes) => {
+                debug!(
+                    "the lock is ours for {} more",
+                    show(self.held.lease.valid_until.after(BootTime::now()))
+                );
+                self.timer.after_success(wakeup, &self.held.lease, BootTime::now());
+            }
+            Ok(Extended::Unknown(fault)) => {
+                debug!("cannot renew the lock: {fault}");
+                let failures = self.timer.after_failure(&lease, BootTime::now());
+                self.events.send(LeaseEvent::Failing(fault, failures));
+            }
+            Ok(Extended::Lost) => {
+                debug!("the lock is lost");
+                self.lose(nodes);
+                return ControlFlow::Break(());
+            }
+            Err(Interrupted) => return ControlFlow::Break(()),
+        }
+        ControlFlow::Continue(())
     }
 
     /// The TTL to ask for now. It is at least a millisecond, because Redis stores no key for less.

@@ -1,0 +1,110 @@
+//! The steps that can follow an attempt, and how the debug log describes them.
+
+use super::verdict::Won;
+use crate::client::Fault;
+use crate::clock::BootTime;
+use crate::duration::show;
+use crate::escape::escape;
+use crate::lock::options::NotAcquired;
+use crate::protocol::{Occupancy, Rank};
+use crate::stored::Occupant;
+use std::fmt;
+use std::time::Duration;
+
+/// What to do next. A new attempt follows the step, unless the run starts its job or gives up. Whatever a refused attempt
+/// has won on some nodes is undone before the run sleeps, asks again or gives up.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// Do the last checks on a grant, and then start the job.
+    Confirm(Won),
+    /// Ask again at once, because the last attempt's [`Aim`] or its remembered holder no longer applies.
+    AskAgain,
+    /// Ask at once for another slot.
+    NextSlot,
+    /// Draw a ticket, and ask again at once. That attempt enters the wait queue.
+    Enqueue(Refusal),
+    /// Sleep until a release wakes us, or until it is time to ask anyway.
+    Sleep(Refusal),
+    /// Give up, because the lock is busy and the wait is over.
+    GiveUpBehind(Refusal),
+    /// Sleep until this random time, so that one of the runs that have split the vote is the first to ask again.
+    BackOff(BootTime),
+    /// Tell the user of the fault, and sleep `until` then. `leaves_queue`: step out of the wait queue meanwhile.
+    AwaitRedis { fault: Fault, until: BootTime, leaves_queue: bool },
+    /// Find out which keys the ACL denies, and ask again without them if we can.
+    DropDeniedKeys(Fault),
+    /// Give up because of this fault.
+    Fail(Fault),
+    /// Store a lock delay of this length for the holder that Redis has forgotten.
+    StoreDelay(Box<Occupancy>, Duration),
+    /// Release our earlier attempt with this index among the unconfirmed ones. The vote then counts as split.
+    UndoEarlier(usize),
+    /// The node with this index has met our own attempt. Find out whether it belongs to the cluster of another node.
+    MergeNodes(usize),
+    /// Give up for this reason.
+    GiveUp(NotAcquired),
+}
+
+/// A lock of which no slot is to be had now.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    pub(super) busy: Box<Occupancy>,
+    /// The index of the node on which to listen for the release.
+    pub(super) node: usize,
+    /// Set if no majority has confirmed the holder, whose value may be left over from a released lock. A run that gives up
+    /// then reports this fault, because it must not skip its job silently.
+    pub(super) doubt: Option<Fault>,
+}
+
+impl From<Refusal> for NotAcquired {
+    fn from(refusal: Refusal) -> Self {
+        refusal.doubt.map_or(Self::Busy(refusal.busy), Self::Fault)
+    }
+}
+
+/// Unlike `Debug`, this shows no token.
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Confirm(_) => write!(f, "granted"),
+            Self::AskAgain => write!(f, "asking again"),
+            Self::NextSlot => write!(f, "busy; trying another slot"),
+            Self::Enqueue(refusal) => write!(f, "{refusal}; entering the wait queue"),
+            Self::Sleep(refusal) => write!(f, "{refusal}; waiting for its release"),
+            Self::GiveUpBehind(refusal) => write!(f, "{refusal}; giving up"),
+            Self::BackOff(_) => write!(f, "no run has won a majority of the servers; asking again soon"),
+            Self::AwaitRedis { fault, .. } => write!(f, "{fault}; asking again soon"),
+            Self::DropDeniedKeys(fault) => write!(f, "{fault}; finding out which keys are denied"),
+            Self::Fail(fault) => write!(f, "{fault}; giving up"),
+            Self::StoreDelay(_, length) => {
+                write!(f, "forgotten by Redis; storing a lock delay of {}", show(*length))
+            }
+            Self::UndoEarlier(_) => write!(f, "held by an earlier attempt of this run; undoing that"),
+            Self::MergeNodes(_) => write!(f, "two addresses lead to the same key; asking for their clusters"),
+            Self::GiveUp(_) => write!(f, "not to be had for this run; giving up"),
+        }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let occupant = &self.busy.occupant;
+        let kind = match occupant {
+            Occupant::Nobody => "free, but it is another waiter's turn",
+            _ if occupant.is_pause() => "paused",
+            Occupant::Run(_) => "held by a run",
+            Occupant::Acquire(_) => "held by acquire",
+            Occupant::Readers(_) => "held by readers",
+            Occupant::Delay(_) => "closed by a lock delay",
+            Occupant::OtherTool | Occupant::Redisson | Occupant::Data(_) => "held by another program",
+        };
+        f.write_str(kind)?;
+        if let Some(holder) = occupant.holder().filter(|holder| !holder.is_readers()) {
+            write!(f, " ({}, pid {})", escape(holder.user_at_host.as_bytes()), holder.pid)?;
+        }
+        if let Rank::At(rank) = self.busy.place.rank {
+            write!(f, ", we are number {rank} in the wait queue")?;
+        }
+        Ok(())
+    }
+}

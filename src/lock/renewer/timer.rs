@@ -1,0 +1,235 @@
+//! When the renewer sends which request. Sends nothing and reads no clock.
+
+use crate::backoff::Backoff;
+use crate::clock::BootTime;
+use crate::lease::{Lease, Timing};
+use std::time::Duration;
+
+/// A run notices `redlock-run stop` within this time, however long its lease is.
+const LISTENS_WITHIN: Duration = Duration::from_secs(4);
+
+/// What becomes of the job if its lease cannot be renewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtLeaseEnd {
+    JobEnds,
+    /// With `--on-lost warn`, and for `acquire --keep-alive`, which has no job.
+    JobGoesOn,
+}
+
+/// How the renewer learns that its lock has changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Changes {
+    AreNotified,
+    /// A reader does not subscribe, because each renewal of a reader changes the key and would notify all the others.
+    ArePolled,
+}
+
+/// Why the renewer has woken up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wakeup {
+    Timer,
+    /// Redis has reported a change of the lock or has closed the connection, so the lock may be lost.
+    Notification,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum RenewerTask {
+    /// The job is being terminated, so a longer lease would be of no use.
+    Quit,
+    RecordStart,
+    /// Ask whether the lock is still ours, without changing it. A renewal would change the key, so an outer and a nested
+    /// run would notify each other endlessly.
+    Check,
+    Renew,
+}
+
+#[derive(Clone)]
+pub(super) struct RenewalTimer {
+    at_lease_end: AtLeaseEnd,
+    changes: Changes,
+    next_renewal: BootTime,
+    /// How many requests in a row have failed.
+    failures: u32,
+    retry_delays: Backoff,
+    /// The end of the lease has been reported, and no request has succeeded since.
+    has_lapsed: bool,
+    /// Limits the rate of needless checks, which a nested run causes, or a proxy that disconnects after each reply.
+    check_delays: Backoff,
+    no_check_before: BootTime,
+}
+
+impl RenewalTimer {
+    /// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
+    pub(super) fn new(timing: &Timing, lease: &Lease, at_lease_end: AtLeaseEnd, changes: Changes) -> Self {
+        Self {
+            at_lease_end,
+            changes,
+            next_renewal: lease.since + (timing.renewal() / 2).min(LISTENS_WITHIN),
+            failures: 0,
+            retry_delays: Timing::retries(),
+            has_lapsed: false,
+            check_delays: Backoff::new(Duration::from_millis(20), Duration::from_secs(2)),
+            no_check_before: lease.since,
+        }
+    }
+
+    pub(super) const fn next_renewal(&self) -> BootTime {
+        self.next_renewal
+    }
+
+    /// Until when to sleep unless a notification comes. The record of the run's start is due at `start_record_due`.
+    pub(super) fn next_wakeup(&self, start_record_due: BootTime) -> BootTime {
+        self.next_renewal.min(self.postponed(start_record_due))
+    }
+
+    /// Until when to rest after a notification.
+    pub(super) fn earliest_check(&self) -> BootTime {
+        self.no_check_before.min(self.next_renewal)
+    }
+
+    /// While renewals fail, the record of the start must take no time from their retries.
+    const fn postponed(&self, start_record_due: BootTime) -> BootTime {
+        if self.failures == 0 { start_record_due } else { BootTime::NEVER }
+    }
+
+    /// A renewal that is due is never replaced by a check, because constant notifications would then let the lease run out.
+    pub(super) fn task(
+        &self,
+        wakeup: Wakeup,
+        lease: &Lease,
+        start_record_due: BootTime,
+        now: BootTime,
+    ) -> RenewerTask {
+        match wakeup {
+            _ if now >= lease.term_at && self.at_lease_end == AtLeaseEnd::JobEnds => RenewerTask::Quit,
+            Wakeup::Timer if now >= self.postponed(start_record_due) => RenewerTask::RecordStart,
+            Wakeup::Notification if now < lease.renew_at => RenewerTask::Check,
+            _ => RenewerTask::Renew,
+        }
+    }
+
+    /// Returns true once for each lease that has run out.
+    pub(super) fn notices_lapse(&mut self, lease: &Lease, now: BootTime) -> bool {
+        now >= lease.valid_until && !std::mem::replace(&mut self.has_lapsed, true)
+    }
+
+    /// A retry does not subscribe to notifications, because subscribing may have caused the failure.
+    pub(super) fn subscribes(&self) -> bool {
+        self.failures == 0 && self.changes == Changes::AreNotified
+    }
+
+    /// A majority has confirmed the lock. `lease` is the present one, which a renewal has just extended.
+    pub(super) fn after_success(&mut self, wakeup: Wakeup, lease: &Lease, now: BootTime) {
+        self.failures = 0;
+        self.has_lapsed = false;
+        self.retry_delays.reset();
+        self.next_renewal = match self.changes {
+            Changes::AreNotified => lease.renew_at,
+            Changes::ArePolled => lease.renew_at.min(lease.since + LISTENS_WITHIN),
+        };
+        match wakeup {
+            Wakeup::Notification => self.no_check_before = now + self.check_delays.next_delay(),
+            Wakeup::Timer => self.check_delays.reset(),
+        }
+    }
+
+    /// Too few nodes have answered. `lease` is the one from before the request. Returns the number of failures in a row.
+    pub(super) fn after_failure(&mut self, lease: &Lease, now: BootTime) -> u32 {
+        self.failures += 1;
+        // The first retry comes at once, because most failures are a connection that was cut while it was idle.
+        let delay = if self.failures == 1 { Duration::ZERO } else { self.retry_delays.next_delay() };
+        let deadline = match self.at_lease_end {
+            AtLeaseEnd::JobEnds => lease.term_at,
+            AtLeaseEnd::JobGoesOn => lease.valid_until,
+        };
+        self.next_renewal = if now < deadline { deadline.min(now + delay) } else { now + delay };
+        self.failures
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AtLeaseEnd, BootTime, Changes, Duration, RenewalTimer, RenewerTask, Timing, Wakeup};
+
+    fn at(millis: u64) -> BootTime {
+        BootTime::from_nanos(0) + Duration::from_millis(millis)
+    }
+
+    /// Plays `events` with a TTL of 30 s: a renewal is due after 8,066 ms, TERM after 24,198 ms, and the lease ends after
+    /// 29,698 ms. An event is `TIME timer|notified ok|fails`. `options` may have `reader`, `goes-on` and `records`.
+    /// Returns the tasks, and the time of the next wake-up.
+    fn play(options: &str, events: &str) -> (String, BootTime) {
+        let timing = Timing::new(Duration::from_secs(30), None);
+        let mut lease = timing.lease(at(0));
+        let at_lease_end =
+            if options.contains("goes-on") { AtLeaseEnd::JobGoesOn } else { AtLeaseEnd::JobEnds };
+        let changes = if options.contains("reader") { Changes::ArePolled } else { Changes::AreNotified };
+        let mut record_due = if options.contains("records") { at(100) } else { BootTime::NEVER };
+        let mut timer = RenewalTimer::new(&timing, &lease, at_lease_end, changes);
+        let mut tasks = Vec::new();
+        for event in events.split_terminator(", ") {
+            let words: Vec<_> = event.split(' ').collect();
+            let now = at(words[0].parse().expect("a time"));
+            let wakeup = if words[1] == "timer" { Wakeup::Timer } else { Wakeup::Notification };
+            let task = timer.task(wakeup, &lease, record_due, now);
+            let lapse = if timer.notices_lapse(&lease, now) { "Lapsed+" } else { "" };
+            let plain = if timer.subscribes() { "" } else { "-unsubscribed" };
+            tasks.push(format!("{lapse}{task:?}{plain}"));
+            match task {
+                RenewerTask::Quit => break,
+                RenewerTask::RecordStart => record_due = BootTime::NEVER,
+                _ if words[2] == "fails" => drop(timer.after_failure(&lease, now)),
+                RenewerTask::Check => timer.after_success(wakeup, &lease, now),
+                RenewerTask::Renew => {
+                    lease = timing.lease(now);
+                    timer.after_success(wakeup, &lease, now);
+                }
+            }
+        }
+        (tasks.join(" "), timer.next_wakeup(record_due))
+    }
+
+    #[test]
+    fn each_wakeup_leads_to_one_task_and_to_the_next_wakeup() {
+        for (options, events, tasks, next_wakeup) in [
+            ("", "", "", 4000..=4000),
+            ("", "4000 timer ok", "Renew", 12_066..=12_067),
+            ("reader", "4000 timer ok", "Renew-unsubscribed", 8000..=8000),
+            ("records", "", "", 100..=100),
+            ("records", "100 timer ok", "RecordStart", 4000..=4000),
+            ("records", "200 notified ok", "Check", 100..=100),
+            ("records", "200 notified fails, 200 timer ok", "Check Renew-unsubscribed", 100..=100),
+            ("", "4000 timer ok, 5000 notified ok", "Renew Check", 12_066..=12_067),
+            ("", "4000 timer ok, 12100 notified ok", "Renew Renew", 20_166..=20_167),
+            ("", "4000 timer fails", "Renew", 4000..=4000),
+            ("", "4000 timer fails, 4000 timer fails", "Renew Renew-unsubscribed", 4050..=4200),
+            ("", "24100 timer fails, 24190 timer fails", "Renew Renew-unsubscribed", 24_198..=24_198),
+            ("", "24198 timer ok", "Quit", 4000..=4000),
+            ("goes-on", "29600 timer fails, 29690 timer fails", "Renew Renew-unsubscribed", 29_698..=29_698),
+            (
+                "goes-on",
+                "29698 timer fails, 29700 timer fails",
+                "Lapsed+Renew Renew-unsubscribed",
+                29_750..=29_900,
+            ),
+            ("goes-on", "30000 timer ok, 60000 timer ok", "Lapsed+Renew Lapsed+Renew", 68_066..=68_067),
+        ] {
+            let (played, wakeup) = play(options, events);
+            assert_eq!(played, tasks, "{options}: {events}");
+            let expected = at(*next_wakeup.start())..=at(*next_wakeup.end());
+            assert!(expected.contains(&wakeup), "{options}: {events}: {wakeup:?}");
+        }
+    }
+
+    #[test]
+    fn needless_checks_become_rarer_but_never_delay_a_renewal() {
+        let timing = Timing::new(Duration::from_secs(30), None);
+        let lease = timing.lease(at(0));
+        let mut timer = RenewalTimer::new(&timing, &lease, AtLeaseEnd::JobEnds, Changes::AreNotified);
+        assert_eq!(timer.earliest_check(), at(0));
+        (0..10).for_each(|_| timer.after_success(Wakeup::Notification, &lease, at(1000)));
+        assert!(timer.earliest_check() > at(2000));
+        timer.after_success(Wakeup::Notification, &lease, at(8000));
+        assert_eq!(timer.earliest_check(), lease.renew_at);
+    }
+}
