@@ -11,6 +11,7 @@ mod names;
 mod odd_names;
 mod pause;
 mod pause_advice;
+mod read_locks;
 mod redis_access;
 mod release;
 mod resume;

@@ -1,10 +1,15 @@
-//! What the subcommands that write share: their nodes, and how a signal or a fault ends them.
+//! How subcommands reach Redis: their nodes, their retries, and how a signal or a fault ends them.
 
+use super::read_locks::{ReadLock, read_locks};
 use crate::child::inherited::was_ignored;
 use crate::cli::ServerArgs;
-use crate::client::{Fault, FaultKind, Nodes};
+use crate::client::{Fault, FaultKind, Interrupt, Nodes};
+use crate::clock::BootTime;
 use crate::exit_status::{Ending, ExitStatus};
-use crate::{config, messages};
+use crate::key::Key;
+use crate::lock::retrying;
+use crate::protocol::{KeyState, Reading};
+use crate::{config, debug_log, messages};
 use anyhow::{Context, Result};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::backend::SignalDelivery;
@@ -29,13 +34,14 @@ impl RedisAccess<'_> {
         args: &ServerArgs,
         subcommand: impl FnOnce(RedisAccess) -> Result<ExitStatus>,
     ) -> Result<Ending> {
-        let (nodes, default_url) = config::nodes(args)?;
+        let (mut nodes, default_url) = config::nodes(args)?;
         let (read, write) = UnixStream::pair().context("cannot create a socket")?;
         let signals = [SIGHUP, SIGINT, SIGQUIT, SIGTERM].into_iter().filter(|signal| !was_ignored(*signal));
         let mut delivery =
             SignalDelivery::with_pipe(read, write, SignalOnly, signals).context("cannot receive signals")?;
-        let fault = match subcommand(RedisAccess { nodes, signals: delivery.get_read().as_fd(), default_url })
-        {
+        let mut signals = delivery.get_read().as_fd();
+        let outcome = connect(&mut nodes, &mut signals).map_err(anyhow::Error::from);
+        let fault = match outcome.and_then(|()| subcommand(RedisAccess { nodes, signals, default_url })) {
             Ok(status) => return Ok(status.into()),
             Err(error) => error.downcast::<Fault>()?,
         };
@@ -43,11 +49,41 @@ impl RedisAccess<'_> {
         Ok(signal.map_or_else(|| messages::gave_up(&fault, default_url), Ending::Signal))
     }
 
+    /// Repeats `step` while it fails with a temporary fault, and begins no try after `until`.
+    pub(super) fn retrying<T>(
+        &mut self,
+        until: BootTime,
+        mut step: impl FnMut(&mut Nodes, &mut dyn Interrupt) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        retrying(until, &mut self.signals, |signals| step(&mut self.nodes, signals))
+    }
+
+    /// The state of each of `keys`. Fails unless all of them can be read by `until`.
+    pub(super) fn read_all(
+        &mut self,
+        keys: &[Key],
+        reading: Reading<'_>,
+        until: BootTime,
+    ) -> Result<Vec<KeyState>, Fault> {
+        self.retrying(until, |nodes, signals| {
+            read_locks(nodes, keys, reading, BootTime::NEVER, signals)?
+                .into_iter()
+                .map(ReadLock::required)
+                .collect()
+        })
+    }
+
     pub(super) fn warn_of_default_url(&self) {
         if self.default_url {
             messages::no_redis_named();
         }
     }
+}
+
+/// The first step of every subcommand that talks to Redis. Afterwards all addresses of one cluster count as one node.
+pub(super) fn connect(nodes: &mut Nodes, interrupt: &mut dyn Interrupt) -> Result<(), Fault> {
+    debug_log::start_writing();
+    Ok(nodes.merge_clusters(interrupt)?)
 }
 
 /// Fails if a node has missed a request that all must get. `result` says what that may lead to.
