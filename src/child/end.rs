@@ -15,8 +15,8 @@ pub enum JobStatus {
 
 /// How a job ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct End {
-    pub reason: EndReason,
+pub struct JobEnd {
+    pub reason: JobEndReason,
     /// The leader's status; `None`: it never ran, or it cannot be killed.
     pub status: Option<JobStatus>,
     /// The wrapper received a signal that asked the job to terminate.
@@ -25,7 +25,7 @@ pub struct End {
 
 /// Why a job ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EndReason {
+pub enum JobEndReason {
     /// By itself, or because of a signal that was passed on to it.
     Itself,
     /// execve(2) failed with this errno.
@@ -59,23 +59,27 @@ pub enum Trigger {
     Force,
 }
 
-impl End {
+impl JobEnd {
     /// Whether the job was killed, and so may have been unable to restore the terminal modes.
     pub(super) fn was_killed(&self) -> bool {
         matches!(self.status, Some(JobStatus::Killed(_)))
-            || matches!(self.reason, EndReason::Lease | EndReason::TimeLimit)
+            || matches!(self.reason, JobEndReason::Lease | JobEndReason::TimeLimit)
     }
 }
 
 impl JobStatus {
     /// Why a job ended with this status. `so_far`: the reason that is known now; `at_adoption`: the one that was known
     /// when the guard died.
-    pub(super) fn reason(self, so_far: Option<EndReason>, at_adoption: Option<EndReason>) -> EndReason {
+    pub(super) fn reason(
+        self,
+        so_far: Option<JobEndReason>,
+        at_adoption: Option<JobEndReason>,
+    ) -> JobEndReason {
         match at_adoption {
             // The kernel sends the leader KILL when the guard dies. Any other status means that it had already ended.
-            Some(EndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => EndReason::Itself,
+            Some(JobEndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => JobEndReason::Itself,
             Some(reason) => reason,
-            None => so_far.unwrap_or(EndReason::Itself),
+            None => so_far.unwrap_or(JobEndReason::Itself),
         }
     }
 
@@ -98,7 +102,7 @@ impl JobStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::EndReason::{GuardKilled, Itself, Lease, TimeLimit};
+    use super::JobEndReason::{GuardKilled, Itself, Lease, TimeLimit};
     use super::JobStatus::{self, Exited, Killed};
     use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Tracks what the wrapper knows about the job, and decides when and why the job is over.
 
-use super::end::{End, EndReason, JobStatus, Trigger};
+use super::end::{JobEnd, JobEndReason, JobStatus, Trigger};
 use super::shared_state::{MustEnd, SharedState};
 use super::sys;
 use crate::clock::BootTime;
@@ -20,13 +20,13 @@ pub(super) enum JobPhase {
     /// The leader has ended; other processes may still be cleaning up.
     Ended(i32, JobStatus),
     /// The command never ran.
-    Failed(EndReason),
+    Failed(JobEndReason),
 }
 
 #[derive(Default)]
 pub(super) struct JobState {
     pub(super) phase: JobPhase,
-    /// See [`End::wrapper_signalled`].
+    /// See [`JobEnd::wrapper_signalled`].
     pub(super) wrapper_signalled: bool,
     /// The largest part of the job that is known to have ended.
     pub(super) has_ended: Option<MustEnd>,
@@ -39,7 +39,7 @@ pub(super) struct JobState {
     /// When the wrapper learned that a process of the job was sent KILL for another reason.
     pub(super) killed_at: Option<BootTime>,
     /// The reason for the job's end, as known when the guard died. `None` unless the guard has died.
-    pub(super) reason_at_adoption: Option<EndReason>,
+    pub(super) reason_at_adoption: Option<JobEndReason>,
 }
 
 impl JobState {
@@ -65,21 +65,21 @@ impl JobState {
     pub(super) fn note_guard_death(&mut self, shared: SharedState) {
         if matches!(self.phase, JobPhase::Starting | JobPhase::Running(_)) && shared.forbid_start() {
             // If the guard had forked the job, that process died before its exec.
-            self.phase = JobPhase::Failed(EndReason::NoGuard);
+            self.phase = JobPhase::Failed(JobEndReason::NoGuard);
         }
         let has_ended = matches!(self.phase, JobPhase::Ended(..));
-        let otherwise = if has_ended { EndReason::Itself } else { EndReason::GuardKilled };
+        let otherwise = if has_ended { JobEndReason::Itself } else { JobEndReason::GuardKilled };
         self.reason_at_adoption = Some(self.reason_so_far().unwrap_or(otherwise));
     }
 
     /// Why we are ending the job. After `stop --force` the job's own status counts, as after a plain stop.
-    fn reason_so_far(&self) -> Option<EndReason> {
-        let timed_out = (self.cut_off == Some(Trigger::TimeLimit)).then_some(EndReason::TimeLimit);
-        self.lease_ended_it.then_some(EndReason::Lease).or(timed_out)
+    fn reason_so_far(&self) -> Option<JobEndReason> {
+        let timed_out = (self.cut_off == Some(Trigger::TimeLimit)).then_some(JobEndReason::TimeLimit);
+        self.lease_ended_it.then_some(JobEndReason::Lease).or(timed_out)
     }
 
     /// How the job ended, once it has.
-    pub(super) fn end(&self, shared: SharedState) -> Option<End> {
+    pub(super) fn end(&self, shared: SharedState) -> Option<JobEnd> {
         let status = if let JobPhase::Ended(_, status) = self.phase { Some(status) } else { None };
         let reason = match self.phase {
             JobPhase::Failed(reason) => reason,
@@ -87,10 +87,10 @@ impl JobState {
                 status.reason(self.reason_so_far(), self.reason_at_adoption)
             }
             _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE) => {
-                if sys::may_signal(self.pid()) { EndReason::Unkillable } else { EndReason::AnotherUser }
+                if sys::may_signal(self.pid()) { JobEndReason::Unkillable } else { JobEndReason::AnotherUser }
             }
             _ => return None,
         };
-        Some(End { reason, status, wrapper_signalled: self.wrapper_signalled })
+        Some(JobEnd { reason, status, wrapper_signalled: self.wrapper_signalled })
     }
 }

@@ -3,7 +3,7 @@
 //! Each message is one packet: it arrives whole, and after those that were sent before. The wrapper can still read the
 //! messages of a guard that is dead.
 
-use super::end::{EndReason, JobStatus, Trigger};
+use super::end::{JobEndReason, JobStatus, Trigger};
 use super::shared_state::MustEnd;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
@@ -29,7 +29,7 @@ pub(super) enum Report {
     /// The job's first process exists and has this pid.
     Started(i32),
     /// The job was not executed, and will not be.
-    NotRun(EndReason),
+    NotRun(JobEndReason),
     /// The first process was stopped by this signal.
     Stopped(i32),
     /// The first process has ended.
@@ -104,14 +104,14 @@ impl<S, R> AsFd for Channel<S, R> {
 
 #[cfg(test)]
 mod tests {
-    use super::{EndReason, JobStatus, MustEnd, Order, Report, TryRecvError, channel};
+    use super::{JobEndReason, JobStatus, MustEnd, Order, Report, TryRecvError, channel};
 
     #[test]
     fn messages_arrive_in_order_even_after_the_sender_dies() {
         let (ours, theirs) = channel().unwrap();
         let reports = [
             Report::Started(7),
-            Report::NotRun(EndReason::ExecFailed(2)),
+            Report::NotRun(JobEndReason::ExecFailed(2)),
             Report::Ended(JobStatus::Exited(255)),
             Report::Ended(JobStatus::Killed(64)),
             Report::AllEnded(MustEnd::Tree),

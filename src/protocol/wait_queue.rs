@@ -136,7 +136,7 @@ impl Request for Leave<'_> {
 
 /// Who checks that a woken waiter comes to take the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Watcher {
+pub enum WakeupChecker {
     /// We wait too.
     Ourselves,
     /// We leave, so one more waiter is woken for that.
@@ -144,8 +144,8 @@ pub enum Watcher {
 }
 
 /// Wakes the waiters with these tickets.
-pub fn wake_waiters<'a>(key: &'a Key, tickets: &'a [Ticket], watcher: Watcher) -> YesNoRequest<'a> {
+pub fn wake_waiters<'a>(key: &'a Key, tickets: &'a [Ticket], watcher: WakeupChecker) -> YesNoRequest<'a> {
     YesNoRequest::new(key, move |names| {
-        WAKE_WAITERS.command(key, |wake| watcher == Watcher::Another && names.has(wake), tickets, names)
+        WAKE_WAITERS.command(key, |wake| watcher == WakeupChecker::Another && names.has(wake), tickets, names)
     })
 }

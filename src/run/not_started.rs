@@ -8,7 +8,7 @@ use crate::duration::{millis, millis_since_1970};
 use crate::exit_status::ExitStatus;
 use crate::protocol::RecordNotStarted;
 use crate::secrets::only_name;
-use crate::stored::{Holder, Record, RunEnd};
+use crate::stored::{Holder, Record, RecordedEnd};
 use std::time::SystemTime;
 
 /// Sends one request, and ignores its result: the run exits with `status` whatever Redis answers.
@@ -19,8 +19,11 @@ pub(super) fn record(config: &RunConfig, nodes: &mut Nodes, status: ExitStatus) 
     let holder = holder.new_attempt(now).holder().clone();
     let ended = millis_since_1970(now);
     let splay = Some(millis(config.ticks.splay)).filter(|splay| *splay > 0);
-    let record =
-        &Record { not_started: true, splay, ..Record::new(0, ended, RunEnd::Status(status as u8), holder) };
+    let record = &Record {
+        not_started: true,
+        splay,
+        ..Record::new(0, ended, RecordedEnd::Status(status as u8), holder)
+    };
     let _ =
         nodes.ask(RecordNotStarted { key: config.options.key(), tick, record }, BootTime::NEVER, &mut Never);
 }

@@ -22,11 +22,11 @@ mod stdout;
 mod stop;
 
 use crate::cli::{Shell, Subcommand};
-use crate::exit_status::{Ending, ExitStatus};
+use crate::exit_status::{ExitStatus, ProgramExit};
 use anyhow::Result;
 use std::io::IsTerminal;
 
-pub fn carry_out(subcommand: &Subcommand) -> Result<Ending> {
+pub fn carry_out(subcommand: &Subcommand) -> Result<ProgramExit> {
     let ending = dispatch(subcommand);
     let has_succeeded = ending.as_ref().is_ok_and(|ending| *ending == ExitStatus::Success.into());
     // A script that works stays silent, because cron would mail the warning.
@@ -36,7 +36,7 @@ pub fn carry_out(subcommand: &Subcommand) -> Result<Ending> {
     ending
 }
 
-fn dispatch(subcommand: &Subcommand) -> Result<Ending> {
+fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
     match subcommand {
         Subcommand::Status(args) => status::status(args),
         Subcommand::Check(args) => check::check(args),
@@ -52,12 +52,12 @@ fn dispatch(subcommand: &Subcommand) -> Result<Ending> {
 }
 
 /// Prints the shell completions for `words`.
-pub fn complete(words: &[String]) -> Result<Ending> {
+pub fn complete(words: &[String]) -> Result<ProgramExit> {
     print(complete::answer(words))
 }
 
 /// Prints `text` and returns success.
-pub fn print(text: impl AsRef<[u8]>) -> Result<Ending> {
+pub fn print(text: impl AsRef<[u8]>) -> Result<ProgramExit> {
     stdout::print(text.as_ref())?;
     Ok(ExitStatus::Success.into())
 }

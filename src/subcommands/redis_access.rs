@@ -5,7 +5,7 @@ use crate::child::inherited::was_ignored;
 use crate::cli::ServerArgs;
 use crate::client::{Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
-use crate::exit_status::{Ending, ExitStatus};
+use crate::exit_status::{ExitStatus, ProgramExit};
 use crate::key::Key;
 use crate::lock::retrying;
 use crate::protocol::{KeyState, Reading};
@@ -33,7 +33,7 @@ impl RedisAccess<'_> {
     pub(super) fn run(
         args: &ServerArgs,
         subcommand: impl FnOnce(RedisAccess) -> Result<ExitStatus>,
-    ) -> Result<Ending> {
+    ) -> Result<ProgramExit> {
         let (mut nodes, default_url) = config::nodes(args)?;
         let (read, write) = UnixStream::pair().context("cannot create a socket")?;
         let signals = [SIGHUP, SIGINT, SIGQUIT, SIGTERM].into_iter().filter(|signal| !was_ignored(*signal));
@@ -46,7 +46,7 @@ impl RedisAccess<'_> {
             Err(error) => error.downcast::<Fault>()?,
         };
         let signal = delivery.pending().next().filter(|_| fault.kind == FaultKind::Interrupted);
-        Ok(signal.map_or_else(|| messages::gave_up(&fault, default_url), Ending::Signal))
+        Ok(signal.map_or_else(|| messages::gave_up(&fault, default_url), ProgramExit::Signal))
     }
 
     /// Repeats `step` while it fails with a temporary fault, and begins no try after `until`.

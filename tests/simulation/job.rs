@@ -3,7 +3,7 @@
 use crate::kernel::{current_process, now};
 use crate::rules::history;
 use crate::story;
-use redlock_run::child::{End, EndReason, JobEvent, JobStatus, SharedState, Trigger};
+use redlock_run::child::{JobEnd, JobEndReason, JobEvent, JobStatus, SharedState, Trigger};
 use redlock_run::client::{Interrupt, Never, sleep_until};
 use redlock_run::clock::BootTime;
 use redlock_run::protocol::StopKind;
@@ -26,7 +26,7 @@ pub(crate) struct Running {
     /// When it exits, unless it is killed before.
     exits: BootTime,
     cleans_up: Duration,
-    reason: EndReason,
+    reason: JobEndReason,
 }
 
 impl Job {
@@ -34,7 +34,7 @@ impl Job {
         if let Some(starts) = self.starts {
             starts(held);
         }
-        Running { shared, exits: now() + self.lasts, cleans_up: self.cleans_up, reason: EndReason::Itself }
+        Running { shared, exits: now() + self.lasts, cleans_up: self.cleans_up, reason: JobEndReason::Itself }
     }
 }
 
@@ -50,21 +50,21 @@ impl RunningJob for Running {
         loop {
             let (term_at, ends) = (self.shared.term_at(), self.ends());
             history().holds.get_mut(&current_process()).unwrap().until = ends;
-            if self.reason == EndReason::Itself && term_at <= now().min(ends) {
-                (self.reason, self.exits) = (EndReason::Lease, ends);
+            if self.reason == JobEndReason::Itself && term_at <= now().min(ends) {
+                (self.reason, self.exits) = (JobEndReason::Lease, ends);
                 return JobEvent::Termed(Trigger::Lease);
             }
             if now() >= ends {
                 story::tell(|| format!("p{}'s job has ended", current_process()));
                 let status =
                     if ends < self.exits { JobStatus::Killed(libc::SIGKILL) } else { JobStatus::Exited(0) };
-                return JobEvent::Over(End {
+                return JobEvent::Over(JobEnd {
                     reason: self.reason,
                     status: Some(status),
                     wrapper_signalled: false,
                 });
             }
-            let next = if self.reason == EndReason::Itself { term_at.min(ends) } else { ends };
+            let next = if self.reason == JobEndReason::Itself { term_at.min(ends) } else { ends };
             let is_woken = sleep_until(next.min(until), &mut event_fd).is_err() || now() >= until;
             if is_woken && now() < next {
                 return JobEvent::Woken;
@@ -85,14 +85,14 @@ impl RunningJob for Running {
     fn lose(&mut self, grace: Duration) {
         history().was_lost(current_process(), self.shared.deadline());
         self.shared.stop_by(now() + grace);
-        (self.reason, self.exits) = (EndReason::Lease, self.exits.min(now() + self.cleans_up));
+        (self.reason, self.exits) = (JobEndReason::Lease, self.exits.min(now() + self.cleans_up));
     }
 
     fn left_behind(&self) -> usize {
         0
     }
 
-    fn clean_up<T>(self, _: End, meanwhile: impl FnOnce(&mut dyn Interrupt) -> T) -> T {
+    fn clean_up<T>(self, _: JobEnd, meanwhile: impl FnOnce(&mut dyn Interrupt) -> T) -> T {
         meanwhile(&mut Never)
     }
 }

@@ -8,7 +8,7 @@ mod takeover;
 
 use super::backstop::Backstop;
 use super::descriptors;
-use super::end::{End, EndReason, Trigger};
+use super::end::{JobEnd, JobEndReason, Trigger};
 use super::forward::Forwarder;
 use super::job_state::{JobPhase, JobState, UNKILLABLE};
 use super::launch::{Group, Plan};
@@ -63,7 +63,7 @@ pub enum JobEvent {
     /// The guard died, and we are ending the job.
     GuardDied,
     /// All processes that had to end have ended, or we gave up on them.
-    Over(End),
+    Over(JobEnd),
 }
 
 impl Job {
@@ -136,7 +136,7 @@ impl Job {
 
     /// Sends `signal` to the job and requires its whole group to end. Returns false if there is no job yet. Unlike a
     /// signal to the wrapper, this does not suggest that the host is going down, so it does not set
-    /// [`End::wrapper_signalled`].
+    /// [`JobEnd::wrapper_signalled`].
     pub fn stop(&mut self, signal: i32) -> bool {
         let leader = self.pid();
         let is_there = self.parent.may_signal(leader);
@@ -235,17 +235,19 @@ impl Job {
             (Report::Started(pid), JobPhase::Starting) => self.state.phase = JobPhase::Running(pid),
             (Report::NotRun(reason), _) => self.state.phase = JobPhase::Failed(reason),
             (Report::Ended(_), JobPhase::Starting) if BootTime::now() >= self.plan.shared.term_at() => {
-                self.state.phase = JobPhase::Failed(EndReason::NeverStarted);
+                self.state.phase = JobPhase::Failed(JobEndReason::NeverStarted);
             }
             // The pre-forked process was killed while it waited for the lock. It still had the guard's process name, so
             // report a killed guard.
-            (Report::Ended(_), JobPhase::Starting) => self.state.phase = JobPhase::Failed(EndReason::NoGuard),
+            (Report::Ended(_), JobPhase::Starting) => {
+                self.state.phase = JobPhase::Failed(JobEndReason::NoGuard);
+            }
             (Report::Ended(status), JobPhase::Running(pid)) => {
                 let now = BootTime::now();
                 // If the lease ran out before the process could exec, the command never started.
                 let was_waiting = now >= self.plan.shared.term_at() && self.plan.shared.forbid_start();
                 self.state.phase = if was_waiting {
-                    JobPhase::Failed(EndReason::NeverStarted)
+                    JobPhase::Failed(JobEndReason::NeverStarted)
                 } else {
                     JobPhase::Ended(pid, status)
                 };

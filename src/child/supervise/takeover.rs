@@ -2,7 +2,7 @@
 
 use super::{Job, JobEvent};
 use crate::child::backstop::BackstopStep;
-use crate::child::end::{EndReason, Trigger};
+use crate::child::end::{JobEndReason, Trigger};
 use crate::child::job_state::JobPhase;
 use crate::child::launch::Group;
 use crate::child::message::Report;
@@ -22,7 +22,7 @@ impl Job {
         if matches!(self.state.phase, JobPhase::Starting) {
             // The lease can run out before the job starts if the wrapper or the guard was stopped.
             if now >= term_at && shared.forbid_start() {
-                self.state.phase = JobPhase::Failed(EndReason::NeverStarted);
+                self.state.phase = JobPhase::Failed(JobEndReason::NeverStarted);
                 return now;
             }
             return term_at.max(now + again);

@@ -73,11 +73,13 @@ fn try_notification(
     renewed?;
     let until = BootTime::now() + NOTIFIED_WITHIN;
     loop {
-        match holder.listeners() {
-            (true, _) => return Ok(Notification::Came),
-            (false, fds) if fds.is_empty() => return Ok(Notification::Refused),
-            (false, fds) if sleep_until_readable(&fds, until, &mut Never) == Ok(true) => {}
-            (false, _) => return Ok(Notification::Missing),
+        let subscriptions = holder.subscriptions();
+        if subscriptions.was_notified {
+            return Ok(Notification::Came);
+        } else if subscriptions.sockets.is_empty() {
+            return Ok(Notification::Refused);
+        } else if sleep_until_readable(&subscriptions.sockets, until, &mut Never) != Ok(true) {
+            return Ok(Notification::Missing);
         }
     }
 }
