@@ -126,7 +126,8 @@ function monitoring.select(runs, summary, tick_record, wants_last_success)
   local has_daemon, success = leader or runs:find(STANDBY, 1, true), first_success(runs)
   if success and not has_daemon then
     local recent = runs:sub(1, runs:find('\n', success, true) or -1)
-    if recent:find(tick_record:match('"since":"[^"]*') or '', 1, true) then
+    local since = tick_record:find(SINCE, 1, true)
+    if not since or recent:find(tick_record:match('^ince":"[^"]*', since), 1, true) then
       if #recent <= FEW_BYTES then return recent end
       runs = recent
     end
