@@ -29,9 +29,9 @@ pub(super) enum Step {
     GiveUpBehind(Refusal),
     /// Sleep until this random time, so that one of the runs that have split the vote is the first to ask again.
     BackOff(BootTime),
-    /// Tell the user of the fault, and sleep `until` then. `leaves_queue`: step out of the wait queue meanwhile.
+    /// Report the fault to the user, and sleep until the time `until`. If `leaves_queue` is set, leave the wait queue for that time.
     AwaitRedis { fault: Fault, until: BootTime, leaves_queue: bool },
-    /// Find out which keys the ACL denies, and ask again without them if we can.
+    /// Find out which keys the ACL denies, and ask again without those keys if we can.
     DropDeniedKeys(Fault),
     /// Give up because of this fault.
     Fail(Fault),
@@ -39,26 +39,26 @@ pub(super) enum Step {
     StoreDelay(Box<Occupancy>, Duration),
     /// Release our earlier attempt with this index among the unconfirmed ones. The vote then counts as split.
     UndoEarlier(usize),
-    /// The node with this index has met our own attempt. Find out whether it belongs to the cluster of another node.
+    /// The node with this index has met our own attempt. Find out whether that node belongs to the cluster of another node.
     MergeNodes(usize),
     /// Give up for this reason.
     GiveUp(NotAcquired),
 }
 
-/// A lock of which no slot is to be had now.
+/// Describes a lock that has no available slot now.
 #[derive(Debug)]
 pub(super) struct Refusal {
-    pub(super) busy: Box<Occupancy>,
+    pub(super) occupancy: Box<Occupancy>,
     /// The index of the node on which to listen for the release.
     pub(super) node: usize,
     /// Set if no majority has confirmed the holder, whose value may be left over from a released lock. A run that gives up
     /// then reports this fault, because it must not skip its job silently.
-    pub(super) doubt: Option<Fault>,
+    pub(super) fault_if_unconfirmed: Option<Fault>,
 }
 
 impl From<Refusal> for NotAcquired {
     fn from(refusal: Refusal) -> Self {
-        refusal.doubt.map_or(Self::Busy(refusal.busy), Self::Fault)
+        refusal.fault_if_unconfirmed.map_or(Self::Busy(refusal.occupancy), Self::Fault)
     }
 }
 
@@ -88,7 +88,7 @@ impl fmt::Display for Step {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let occupant = &self.busy.occupant;
+        let occupant = &self.occupancy.occupant;
         let kind = match occupant {
             Occupant::Nobody => "free, but it is another waiter's turn",
             _ if occupant.is_pause() => "paused",
@@ -102,7 +102,7 @@ impl fmt::Display for Refusal {
         if let Some(holder) = occupant.holder().filter(|holder| !holder.is_readers()) {
             write!(f, " ({}, pid {})", escape(holder.user_at_host.as_bytes()), holder.pid)?;
         }
-        if let Rank::At(rank) = self.busy.place.rank {
+        if let Rank::At(rank) = self.occupancy.place.rank {
             write!(f, ", we are number {rank} in the wait queue")?;
         }
         Ok(())

@@ -22,20 +22,20 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use thread::RenewerThread;
-use timer::{Changes, RenewalTimer};
+use timer::{ChangeDetection, RenewalTimer};
 
-/// When the thread cannot be started, it is tried again after this.
-const START_AGAIN: Duration = Duration::from_millis(100);
+/// The delay before another try if the thread cannot be started.
+const SPAWN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Renews a lock while its job runs.
 ///
 /// The thread starts only when it has work, so short jobs need none. It locks `nodes` only during a
-/// request, so [`Self::stop`] can normally take them without waiting for the thread.
+/// request, so [`Self::stop`] can normally take the nodes without waiting for the thread.
 pub struct Renewer {
     /// The state with which the thread starts. The thread gets a copy, because starting it may fail.
     thread: RenewerThread,
     /// When to start the thread; `None` once it has started.
-    start_by: Option<BootTime>,
+    start_deadline: Option<BootTime>,
     events: Receiver<LeaseEvent>,
 }
 
@@ -61,58 +61,61 @@ impl Renewer {
         renewer_fds: RenewerFds,
     ) -> Self {
         let (sender, events) = channel();
-        let (mut options, mut held) = (options.clone(), held.clone());
+        let mut options = options.clone();
+        let mut held = held.clone();
         if nodes.have_replicas() {
             options.timing = options.timing.with_replicas();
             held.lease = options.timing.lease(held.lease.since);
         }
-        let changes = if options.mode.is_shared() { Changes::ArePolled } else { Changes::AreNotified };
+        let changes =
+            if options.mode.is_shared() { ChangeDetection::Polling } else { ChangeDetection::Notifications };
         let timer = RenewalTimer::new(&options.timing, &held.lease, at_lease_end, changes);
-        let start_by = Some(timer.next_renewal());
+        let start_deadline = Some(timer.next_renewal());
         let thread = RenewerThread {
             nodes: Arc::new(Mutex::new(Some(nodes))),
-            start_recorder: StartRecorder::never(),
-            forgotten: Vec::new(),
-            restores_from: held.lease.since,
+            start_recorder: StartRecorder::disabled(),
+            nodes_without_lock: Vec::new(),
+            no_restore_before: held.lease.since,
             options,
             held,
             timer,
-            ends_at: BootTime::NEVER,
+            renew_until: BootTime::NEVER,
             stop: Arc::new(renewer_fds.stop),
             events: EventSender { sender, event_fd: Arc::new(renewer_fds.events) },
         };
-        Self { thread, start_by, events }
+        Self { thread, start_deadline, events }
     }
 
     /// Makes the thread record the start of the run, unless the job ends almost at once.
     pub fn record_start(&mut self) {
-        self.thread.start_recorder = StartRecorder::soon();
-        self.start_by = self.start_by.min(Some(self.thread.start_recorder.due));
+        self.thread.start_recorder = StartRecorder::due_soon();
+        self.start_deadline = self.start_deadline.min(Some(self.thread.start_recorder.due));
     }
 
     /// Makes the thread ask for no time beyond `end`. The leases that it reports still have their full length, so no job
     /// may rely on them.
     pub(super) fn renew_only_until(&mut self, end: BootTime) {
-        self.thread.ends_at = end;
+        self.thread.renew_until = end;
     }
 
     /// When [`Self::start`] has to be called.
-    pub fn start_by(&self) -> BootTime {
-        self.start_by.unwrap_or(BootTime::NEVER)
+    pub fn start_deadline(&self) -> BootTime {
+        self.start_deadline.unwrap_or(BootTime::NEVER)
     }
 
-    /// Starts the thread. If that fails for lack of resources, [`Self::start_by`] returns the time to retry.
-    pub fn start(&mut self, publish: OnExtended) {
+    /// Starts the thread. If that fails for lack of resources, [`Self::start_deadline`] returns the time to retry.
+    pub fn start(&mut self, publish_lease: OnExtended) {
         let thread = self.thread.clone();
-        let started = spawn_quiet("renewer", move || thread.run(&publish));
-        self.start_by = started.is_err().then(|| BootTime::now() + START_AGAIN);
+        let started = spawn_quiet("renewer", move || thread.run(&publish_lease));
+        self.start_deadline = started.is_err().then(|| BootTime::now() + SPAWN_RETRY_DELAY);
     }
 
-    /// Readable when there are events.
+    /// Returns a descriptor that is readable when there are events.
     pub fn event_fd(&self) -> BorrowedFd<'_> {
         self.thread.events.event_fd.as_fd()
     }
 
+    /// Takes the events that the thread has sent so far.
     pub fn events(&self) -> impl Iterator<Item = LeaseEvent> {
         let _ = self.thread.events.event_fd.read();
         self.events.try_iter()

@@ -8,7 +8,9 @@ use crate::duration::show;
 use crate::lease::Lease;
 use crate::lock::inspect::inspect;
 use crate::lock::options::{Held, LockOptions};
-use crate::lock::round::{is_decided, too_few_answers, vote, votes, votes_with};
+use crate::lock::round::{
+    count_votes, count_votes_with, is_decided, successful_answers, too_few_answers, vote,
+};
 use crate::lock::start_record::StartRecorder;
 use crate::protocol::{Extend, Ownership, Repair, Repaired};
 use crate::stored::Occupant;
@@ -20,7 +22,7 @@ use std::time::Duration;
 
 /// A lock of `acquire --keep-alive` is restored on a node only after this time, which is longer than `redlock-run
 /// release` retries. Otherwise we could undo a release that has reached only that node so far.
-const OUTLAST_RELEASE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_RESTORE_DELAY: Duration = Duration::from_secs(15);
 
 /// Called with each extended lease, at once and in the renewer's thread.
 pub type OnExtended = Box<dyn Fn(Lease) + Send>;
@@ -32,18 +34,19 @@ pub(super) struct RenewerThread {
     /// `held.lease` is updated with each renewal.
     pub(super) held: Held,
     pub(super) timer: RenewalTimer,
-    /// No request asks for time beyond this.
-    pub(super) ends_at: BootTime,
+    /// No renewal asks for a TTL that reaches beyond this time.
+    pub(super) renew_until: BootTime,
     pub(super) start_recorder: StartRecorder,
     /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
-    pub(super) forgotten: Vec<usize>,
-    pub(super) restores_from: BootTime,
+    pub(super) nodes_without_lock: Vec<usize>,
+    pub(super) no_restore_before: BootTime,
     pub(super) stop: Arc<EventFd>,
     pub(super) events: EventSender,
 }
 
-enum Extended {
-    /// A majority has extended it.
+/// The result of one renewal or check.
+enum RenewalOutcome {
+    /// A majority has confirmed the lock.
     Yes,
     /// So many nodes say "not yours" that we cannot have a majority.
     Lost,
@@ -52,13 +55,13 @@ enum Extended {
 }
 
 impl RenewerThread {
-    /// Extends until stopped, lost, or out of time.
-    pub(super) fn run(mut self, publish: &OnExtended) {
+    /// Renews the lease until the renewer is stopped, the lock is lost, or the job must end because its lease is running out.
+    pub(super) fn run(mut self, publish_lease: &OnExtended) {
         let mut subscriptions = Subscriptions::default();
         while let Ok(wakeup) = self.sleep(&subscriptions) {
             let now = BootTime::now();
             let task = self.timer.task(wakeup, &self.held.lease, self.start_recorder.due, now);
-            if task != RenewerTask::Quit && self.timer.notices_lapse(&self.held.lease, now) {
+            if task != RenewerTask::Quit && self.timer.take_new_lapse(&self.held.lease, now) {
                 self.events.send(LeaseEvent::Lapsed);
             }
             let nodes = Arc::clone(&self.nodes);
@@ -68,8 +71,8 @@ impl RenewerThread {
             let outcome = match task {
                 RenewerTask::Quit => return,
                 RenewerTask::RecordStart => self.record_start(nodes),
-                RenewerTask::Check => self.confirm_lock(nodes, Extend::CHECK_ONLY, wakeup, publish),
-                RenewerTask::Renew => self.confirm_lock(nodes, self.ttl(), wakeup, publish),
+                RenewerTask::Check => self.renew_or_check(nodes, Extend::CHECK_ONLY, wakeup, publish_lease),
+                RenewerTask::Renew => self.renew_or_check(nodes, self.ttl(), wakeup, publish_lease),
             };
             if outcome.is_break() {
                 return;
@@ -78,7 +81,7 @@ impl RenewerThread {
         }
     }
 
-    /// Sleeps until a request is due, or until a notification has come and may be followed up.
+    /// Sleeps until a request is due, or until a notification has come and the rate limit allows a check.
     fn sleep(&mut self, subscriptions: &Subscriptions) -> Result<Wakeup, Interrupted> {
         let until = self.timer.next_wakeup(self.start_recorder.due);
         if !subscriptions.was_notified
@@ -99,34 +102,34 @@ impl RenewerThread {
     }
 
     /// Renews the lock for `ttl`, or only checks it. Breaks if the lock is lost or the run has ended.
-    fn confirm_lock(
+    fn renew_or_check(
         &mut self,
         nodes: &mut Nodes,
         ttl: Duration,
         wakeup: Wakeup,
-        publish: &OnExtended,
+        publish_lease: &OnExtended,
     ) -> ControlFlow<()> {
-        if self.timer.subscribes() {
+        if self.timer.should_subscribe() {
             nodes.listen();
         }
         let lease = self.held.lease;
         let now = BootTime::now();
-        match self.extend(nodes, ttl, now + lease.longest_try(now), publish) {
-            Ok(Extended::Yes) => {
+        match self.extend(nodes, ttl, now + lease.longest_try(now), publish_lease) {
+            Ok(RenewalOutcome::Yes) => {
                 debug!(
                     "the lock is ours for {} more",
                     show(self.held.lease.valid_until.after(BootTime::now()))
                 );
                 self.timer.after_success(wakeup, &self.held.lease, BootTime::now());
             }
-            Ok(Extended::Unknown(fault)) => {
+            Ok(RenewalOutcome::Unknown(fault)) => {
                 debug!("cannot renew the lock: {fault}");
                 let failures = self.timer.after_failure(&lease, BootTime::now());
                 self.events.send(LeaseEvent::Failing(fault, failures));
             }
-            Ok(Extended::Lost) => {
+            Ok(RenewalOutcome::Lost) => {
                 debug!("the lock is lost");
-                self.lose(nodes);
+                self.report_loss(nodes);
                 return ControlFlow::Break(());
             }
             Err(Interrupted) => return ControlFlow::Break(()),
@@ -136,7 +139,7 @@ impl RenewerThread {
 
     /// The TTL to ask for now. It is at least a millisecond, because Redis stores no key for less.
     fn ttl(&self) -> Duration {
-        self.options.timing.ttl().min(self.ends_at.after(BootTime::now())).max(Duration::from_millis(1))
+        self.options.timing.ttl().min(self.renew_until.after(BootTime::now())).max(Duration::from_millis(1))
     }
 
     fn extend(
@@ -144,52 +147,51 @@ impl RenewerThread {
         nodes: &mut Nodes,
         ttl: Duration,
         limit: BootTime,
-        publish: &OnExtended,
-    ) -> Result<Extended, Interrupted> {
+        publish_lease: &OnExtended,
+    ) -> Result<RenewalOutcome, Interrupted> {
         // A node that was down during the attempt may only now turn out to be a cluster. A merge renumbers the nodes.
         if nodes.merge_if_due(&mut self.stop)? {
-            self.forgotten.clear();
+            self.nodes_without_lock.clear();
         }
-        let forgotten = self.forgotten.clone();
+        let nodes_without_lock = self.nodes_without_lock.clone();
         let request = Extend {
             key: &self.options.slots[self.held.slot],
             mode: &self.options.mode,
             token: self.held.value.token(),
             ttl,
             outer_runs: &self.options.outer_runs,
-            rejoins: if self.held.joined { &forgotten } else { &[] },
+            rejoins: if self.held.joined { &nodes_without_lock } else { &[] },
         };
         let mut round = nodes.begin(request, limit);
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, is_decided)?;
-        if votes(&round.answers).outcome() == Some(true) && ttl != Extend::CHECK_ONLY {
-            let ours =
-                round.answers.iter().flatten().flatten().filter(|answer| answer.reply != Ownership::NotOurs);
-            self.held.lease =
-                self.options.timing.lease(ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER));
-            publish(self.held.lease);
+        if count_votes(&round.answers).outcome() == Some(true) && ttl != Extend::CHECK_ONLY {
+            let ours = successful_answers(&round.answers).filter(|answer| answer.reply != Ownership::NotOurs);
+            let first_sent_at = ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER);
+            self.held.lease = self.options.timing.lease(first_sent_at);
+            publish_lease(self.held.lease);
             self.events.send(LeaseEvent::Extended(self.held.lease));
             // The lease is extended. Wait for the remaining replies, which show where the lock must be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
-        let standing = votes_with(&round.answers, |index, answer| {
-            vote(answer?).or(self.forgotten.contains(&index).then_some(false))
+        let tally = count_votes_with(&round.answers, |index, answer| {
+            vote(answer?).or(self.nodes_without_lock.contains(&index).then_some(false))
         });
         for (index, answer) in round.answers.iter().enumerate() {
             if let Some(ours) = answer.as_ref().and_then(vote) {
-                self.forgotten.retain(|forgotten| *forgotten != index);
-                self.forgotten.extend((!ours).then_some(index));
+                self.nodes_without_lock.retain(|node| *node != index);
+                self.nodes_without_lock.extend((!ours).then_some(index));
             }
         }
-        if self.forgotten.iter().any(|index| !forgotten.contains(index)) {
+        if self.nodes_without_lock.iter().any(|index| !nodes_without_lock.contains(index)) {
             if self.held.joined {
                 // A node that newly lacks our token may still have the outer run's lock. Ask again, and this time join
                 // the lock there.
-                return self.extend(nodes, ttl, limit, publish);
+                return self.extend(nodes, ttl, limit, publish_lease);
             } else if self.options.holder.keep_alive {
-                self.restores_from = BootTime::now() + OUTLAST_RELEASE;
+                self.no_restore_before = BootTime::now() + KEEP_ALIVE_RESTORE_DELAY;
             }
         }
-        match standing.outcome() {
+        match tally.outcome() {
             Some(true) => {
                 let replies = round.answers.replies().copied();
                 // Only a majority counts: a node that has missed the end of a stopped run keeps that request.
@@ -200,22 +202,22 @@ impl RenewerThread {
                 }
                 let joined = |answer: &Answer<Ownership>| answer.reply.has_joined();
                 // Only the outer run restores a lock that we have joined, and our next renewal joins it again.
-                let may_restore = BootTime::now() >= self.restores_from;
+                let may_restore = BootTime::now() >= self.no_restore_before;
                 if may_restore
-                    && !self.forgotten.is_empty()
-                    && !round.answers.iter().flatten().flatten().any(joined)
+                    && !self.nodes_without_lock.is_empty()
+                    && !successful_answers(&round.answers).any(joined)
                 {
-                    self.restore(nodes)?;
+                    self.restore_lock(nodes)?;
                 }
-                Ok(Extended::Yes)
+                Ok(RenewalOutcome::Yes)
             }
-            Some(false) => Ok(Extended::Lost),
-            None => Ok(Extended::Unknown(too_few_answers(round.answers))),
+            Some(false) => Ok(RenewalOutcome::Lost),
+            None => Ok(RenewalOutcome::Unknown(too_few_answers(round.answers))),
         }
     }
 
     /// Sets the lock again on nodes that have lost it, while a majority still has it.
-    fn restore(&mut self, nodes: &mut Nodes) -> Result<(), Interrupted> {
+    fn restore_lock(&mut self, nodes: &mut Nodes) -> Result<(), Interrupted> {
         let request = Repair {
             key: &self.options.slots[self.held.slot],
             mode: &self.options.mode,
@@ -225,19 +227,19 @@ impl RenewerThread {
             fencing: self.held.fencing,
             newest: None,
         };
-        let mut round =
-            nodes.begin_with(request, self.held.lease.term_at, |index| self.forgotten.contains(&index));
+        let mut round = nodes
+            .begin_with(request, self.held.lease.term_at, |index| self.nodes_without_lock.contains(&index));
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         let restored = |index: &usize| matches!(&round.answers[*index], Some(Ok(answer)) if answer.reply != Repaired::NotOurs);
-        if self.forgotten.iter().any(restored) {
-            self.start_recorder.repeat();
+        if self.nodes_without_lock.iter().any(restored) {
+            self.start_recorder.schedule_resend();
         }
-        self.forgotten.retain(|index| !restored(index));
+        self.nodes_without_lock.retain(|index| !restored(index));
         Ok(())
     }
 
     /// Reports the loss at once, then looks up and reports the new holder.
-    fn lose(&mut self, nodes: &mut Nodes) {
+    fn report_loss(&mut self, nodes: &mut Nodes) {
         self.events.send(LeaseEvent::Lost);
         let key = &self.options.slots[self.held.slot];
         let found = inspect(nodes, key, &[], self.held.lease.valid_until, &mut self.stop);

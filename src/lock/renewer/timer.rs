@@ -6,7 +6,7 @@ use crate::lease::{Lease, Timing};
 use std::time::Duration;
 
 /// A run notices `redlock-run stop` within this time, however long its lease is.
-const LISTENS_WITHIN: Duration = Duration::from_secs(4);
+const MAX_STOP_NOTICE_DELAY: Duration = Duration::from_secs(4);
 
 /// What becomes of the job if its lease cannot be renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,10 +18,10 @@ pub enum AtLeaseEnd {
 
 /// How the renewer learns that its lock has changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Changes {
-    AreNotified,
+pub(super) enum ChangeDetection {
+    Notifications,
     /// A reader does not subscribe, because each renewal of a reader changes the key and would notify all the others.
-    ArePolled,
+    Polling,
 }
 
 /// Why the renewer has woken up.
@@ -46,7 +46,7 @@ pub(super) enum RenewerTask {
 #[derive(Clone)]
 pub(super) struct RenewalTimer {
     at_lease_end: AtLeaseEnd,
-    changes: Changes,
+    changes: ChangeDetection,
     next_renewal: BootTime,
     /// How many requests in a row have failed.
     failures: u32,
@@ -60,11 +60,16 @@ pub(super) struct RenewalTimer {
 
 impl RenewalTimer {
     /// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
-    pub(super) fn new(timing: &Timing, lease: &Lease, at_lease_end: AtLeaseEnd, changes: Changes) -> Self {
+    pub(super) fn new(
+        timing: &Timing,
+        lease: &Lease,
+        at_lease_end: AtLeaseEnd,
+        changes: ChangeDetection,
+    ) -> Self {
         Self {
             at_lease_end,
             changes,
-            next_renewal: lease.since + (timing.renewal() / 2).min(LISTENS_WITHIN),
+            next_renewal: lease.since + (timing.renewal() / 2).min(MAX_STOP_NOTICE_DELAY),
             failures: 0,
             retry_delays: Timing::retries(),
             has_lapsed: false,
@@ -79,19 +84,21 @@ impl RenewalTimer {
 
     /// Until when to sleep unless a notification comes. The record of the run's start is due at `start_record_due`.
     pub(super) fn next_wakeup(&self, start_record_due: BootTime) -> BootTime {
-        self.next_renewal.min(self.postponed(start_record_due))
+        self.next_renewal.min(self.start_record_time(start_record_due))
     }
 
-    /// Until when to rest after a notification.
+    /// The earliest time at which a notification may be followed by a request.
     pub(super) fn earliest_check(&self) -> BootTime {
         self.no_check_before.min(self.next_renewal)
     }
 
-    /// While renewals fail, the record of the start must take no time from their retries.
-    const fn postponed(&self, start_record_due: BootTime) -> BootTime {
+    /// Returns when to send the record of the start. That is never while renewals fail, because the record must take no time from their retries.
+    const fn start_record_time(&self, start_record_due: BootTime) -> BootTime {
         if self.failures == 0 { start_record_due } else { BootTime::NEVER }
     }
 
+    /// Returns what the renewer does after this `wakeup`.
+    ///
     /// A renewal that is due is never replaced by a check, because constant notifications would then let the lease run out.
     pub(super) fn task(
         &self,
@@ -102,30 +109,30 @@ impl RenewalTimer {
     ) -> RenewerTask {
         match wakeup {
             _ if now >= lease.term_at && self.at_lease_end == AtLeaseEnd::JobEnds => RenewerTask::Quit,
-            Wakeup::Timer if now >= self.postponed(start_record_due) => RenewerTask::RecordStart,
+            Wakeup::Timer if now >= self.start_record_time(start_record_due) => RenewerTask::RecordStart,
             Wakeup::Notification if now < lease.renew_at => RenewerTask::Check,
             _ => RenewerTask::Renew,
         }
     }
 
     /// Returns true once for each lease that has run out.
-    pub(super) fn notices_lapse(&mut self, lease: &Lease, now: BootTime) -> bool {
+    pub(super) fn take_new_lapse(&mut self, lease: &Lease, now: BootTime) -> bool {
         now >= lease.valid_until && !std::mem::replace(&mut self.has_lapsed, true)
     }
 
-    /// A retry does not subscribe to notifications, because subscribing may have caused the failure.
-    pub(super) fn subscribes(&self) -> bool {
-        self.failures == 0 && self.changes == Changes::AreNotified
+    /// Whether the next request subscribes to notifications. A retry does not, because subscribing may have caused the failure.
+    pub(super) fn should_subscribe(&self) -> bool {
+        self.failures == 0 && self.changes == ChangeDetection::Notifications
     }
 
-    /// A majority has confirmed the lock. `lease` is the present one, which a renewal has just extended.
+    /// Schedules the next request after a majority has confirmed the lock. `lease` is the present lease, which a renewal may just have extended.
     pub(super) fn after_success(&mut self, wakeup: Wakeup, lease: &Lease, now: BootTime) {
         self.failures = 0;
         self.has_lapsed = false;
         self.retry_delays.reset();
         self.next_renewal = match self.changes {
-            Changes::AreNotified => lease.renew_at,
-            Changes::ArePolled => lease.renew_at.min(lease.since + LISTENS_WITHIN),
+            ChangeDetection::Notifications => lease.renew_at,
+            ChangeDetection::Polling => lease.renew_at.min(lease.since + MAX_STOP_NOTICE_DELAY),
         };
         match wakeup {
             Wakeup::Notification => self.no_check_before = now + self.check_delays.next_delay(),
@@ -133,7 +140,7 @@ impl RenewalTimer {
         }
     }
 
-    /// Too few nodes have answered. `lease` is the one from before the request. Returns the number of failures in a row.
+    /// Schedules a retry after too few nodes have answered. `lease` is the lease from before the request. Returns the number of failures in a row.
     pub(super) fn after_failure(&mut self, lease: &Lease, now: BootTime) -> u32 {
         self.failures += 1;
         // The first retry comes at once, because most failures are a connection that was cut while it was idle.
@@ -149,7 +156,7 @@ impl RenewalTimer {
 
 #[cfg(test)]
 mod tests {
-    use super::{AtLeaseEnd, BootTime, Changes, Duration, RenewalTimer, RenewerTask, Timing, Wakeup};
+    use super::{AtLeaseEnd, BootTime, ChangeDetection, Duration, RenewalTimer, RenewerTask, Timing, Wakeup};
 
     fn at(millis: u64) -> BootTime {
         BootTime::from_nanos(0) + Duration::from_millis(millis)
@@ -163,7 +170,11 @@ mod tests {
         let mut lease = timing.lease(at(0));
         let at_lease_end =
             if options.contains("goes-on") { AtLeaseEnd::JobGoesOn } else { AtLeaseEnd::JobEnds };
-        let changes = if options.contains("reader") { Changes::ArePolled } else { Changes::AreNotified };
+        let changes = if options.contains("reader") {
+            ChangeDetection::Polling
+        } else {
+            ChangeDetection::Notifications
+        };
         let mut record_due = if options.contains("records") { at(100) } else { BootTime::NEVER };
         let mut timer = RenewalTimer::new(&timing, &lease, at_lease_end, changes);
         let mut tasks = Vec::new();
@@ -172,8 +183,8 @@ mod tests {
             let now = at(words[0].parse().expect("a time"));
             let wakeup = if words[1] == "timer" { Wakeup::Timer } else { Wakeup::Notification };
             let task = timer.task(wakeup, &lease, record_due, now);
-            let lapse = if timer.notices_lapse(&lease, now) { "Lapsed+" } else { "" };
-            let plain = if timer.subscribes() { "" } else { "-unsubscribed" };
+            let lapse = if timer.take_new_lapse(&lease, now) { "Lapsed+" } else { "" };
+            let plain = if timer.should_subscribe() { "" } else { "-unsubscribed" };
             tasks.push(format!("{lapse}{task:?}{plain}"));
             match task {
                 RenewerTask::Quit => break,
@@ -225,7 +236,8 @@ mod tests {
     fn needless_checks_become_rarer_but_never_delay_a_renewal() {
         let timing = Timing::new(Duration::from_secs(30), None);
         let lease = timing.lease(at(0));
-        let mut timer = RenewalTimer::new(&timing, &lease, AtLeaseEnd::JobEnds, Changes::AreNotified);
+        let mut timer =
+            RenewalTimer::new(&timing, &lease, AtLeaseEnd::JobEnds, ChangeDetection::Notifications);
         assert_eq!(timer.earliest_check(), at(0));
         (0..10).for_each(|_| timer.after_success(Wakeup::Notification, &lease, at(1000)));
         assert!(timer.earliest_check() > at(2000));
