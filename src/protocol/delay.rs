@@ -1,7 +1,7 @@
 //! Closing a lock that Redis has forgotten, while its holder's job may still run.
 
 use super::script::DELAY;
-use super::{Occupancy, TO_HOLD, worded};
+use super::{Occupancy, TO_HOLD, split_first_word};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
 use crate::key::{Key, KeyNames};
@@ -21,7 +21,7 @@ pub struct StoreDelay<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DelayOutcome {
     Stored,
-    /// Somebody holds the lock, perhaps with the delay of another waiter, or no data is missing any more.
+    /// No delay is needed: the lock is held, perhaps by another waiter's lock delay, or no data is missing any more.
     NotNeeded,
     /// The records show that the forgotten holder has finished.
     HolderHasEnded,
@@ -32,11 +32,11 @@ impl Request for StoreDelay<'_> {
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let ttl = millis(self.length).max(1);
-        DELAY.on(self.key, names).arg(&self.forgotten.fence).arg(self.value).arg(ttl).take()
+        DELAY.eval(self.key, names).arg(&self.forgotten.fence).arg(self.value).arg(ttl).take()
     }
 
     fn read(&self, reply: Value) -> Result<DelayOutcome, Fault> {
-        match worded(&reply)?.0 {
+        match split_first_word(&reply)?.0 {
             b"yes" => Ok(DelayOutcome::Stored),
             b"no" => Ok(DelayOutcome::NotNeeded),
             b"ended" => Ok(DelayOutcome::HolderHasEnded),

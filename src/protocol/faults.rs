@@ -4,7 +4,7 @@ use crate::client::{Fault, FaultKind};
 use crate::escape::{escape, quote};
 use crate::key::{Key, SideKey};
 
-/// The server has carried a script out, but not with the result that Redis gives.
+/// Builds the fault for a server that has run a script, but not with the result that Redis gives.
 pub fn unlike_redis(step: &str) -> Fault {
     Fault::new(
         FaultKind::NotRedis,
@@ -12,14 +12,14 @@ pub fn unlike_redis(step: &str) -> Fault {
     )
 }
 
-/// The lock's key holds other data, of the Redis type `kind`.
+/// Builds the fault for a lock's key that holds other data, of the Redis type `kind`.
 pub(super) fn not_a_lock(key: &Key, kind: &str) -> Fault {
     let article = if kind.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
     let text = format!("{key} holds {article} {}, not a lock", escape(kind.as_bytes()));
     Fault::new(FaultKind::NotALock, text).with_hint("another application uses this key; choose another --key")
 }
 
-/// A side key of the lock has a value that is not ours.
+/// Builds the fault for a side key whose value redlock-run has not written.
 pub(super) fn foreign_side_key(name: &[u8], side_key: SideKey) -> Fault {
     let name = quote(name);
     let (what, hint) = match side_key {

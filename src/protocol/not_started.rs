@@ -1,7 +1,7 @@
 //! Recording a start of `--schedule` whose command cannot be run.
 
 use super::TO_HOLD;
-use super::script::{RECORD_NOT_STARTED, json};
+use super::script::{RECORD_NOT_STARTED, to_json};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
 use crate::key::{Key, KeyNames};
@@ -9,7 +9,7 @@ use crate::schedule::ScheduledTick;
 use crate::stored::Record;
 use redis::{Cmd, Value};
 
-/// Stores the record if the lock is free and the tick is open. The script replaces its fencing token.
+/// Stores the record if the lock is free and the tick is open. The script replaces the record's fencing token.
 pub struct RecordNotStarted<'a> {
     pub key: &'a Key,
     pub tick: ScheduledTick,
@@ -20,9 +20,10 @@ impl Request for RecordNotStarted<'_> {
     type Reply = ();
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let (record, tick) = (json(self.record), self.tick);
+        let record = to_json(self.record);
+        let tick = self.tick;
         let [ttl, near, lead] = [tick.period().memory(), tick.near(), tick.lead()].map(millis);
-        let mut cmd = RECORD_NOT_STARTED.on(self.key, names);
+        let mut cmd = RECORD_NOT_STARTED.eval(self.key, names);
         cmd.arg(record.trim_start_matches(|sign| sign != ','));
         cmd.arg(&[ttl, tick.earliest_start(), tick.at, near, lead, tick.coming.schedule]).take()
     }

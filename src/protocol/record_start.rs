@@ -1,7 +1,7 @@
 //! Recording the start of a run.
 
-use super::script::{RECORD_START, json};
-use super::{TO_HOLD, text};
+use super::script::{RECORD_START, to_json};
+use super::{TO_HOLD, reply_text};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
 use crate::key::{Key, KeyNames};
@@ -9,7 +9,7 @@ use crate::schedule::Period;
 use crate::stored::{Start, Token};
 use redis::{Cmd, Value};
 
-/// Stores the start of a run if that holds the lock, which the reply says.
+/// Stores the start of a run if that run holds the lock. The reply says whether it does.
 pub struct RecordStart<'a> {
     pub key: &'a Key,
     pub token: Token,
@@ -24,15 +24,15 @@ impl Request for RecordStart<'_> {
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let tick_ttl = self.period.map_or(0, |period| millis(period.memory()));
         RECORD_START
-            .on(self.key, names)
+            .eval(self.key, names)
             .arg(self.token.to_string())
-            .arg(json(self.start))
+            .arg(to_json(self.start))
             .arg(tick_ttl)
             .take()
     }
 
     fn read(&self, reply: Value) -> Result<bool, Fault> {
-        match &*text(&reply)? {
+        match &*reply_text(&reply)? {
             "ours" => Ok(true),
             "not ours" => Ok(false),
             _ => Err(Fault::unexpected()),

@@ -1,7 +1,7 @@
 //! The wait queue: how an attempt enters it, how a waiter leaves it, and how a waiter is woken.
 
 use super::script::{LEAVE_QUEUE, WAKE_WAITERS};
-use super::{TO_HOLD, YesNoRequest, text, worded};
+use super::{TO_HOLD, YesNoRequest, reply_text, split_first_word};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
 use crate::key::{Key, KeyNames};
@@ -12,9 +12,9 @@ use std::time::Duration;
 /// How an attempt relates to the wait queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// It has no ticket, and stays behind all who wait.
+    /// The attempt has no ticket, and stays behind all waiters.
     New,
-    /// No further attempt follows, so it takes a free lock out of turn.
+    /// No further attempt follows, so this attempt takes a free lock out of turn.
     Last,
     Queued {
         ticket: Ticket,
@@ -31,7 +31,7 @@ pub enum Turn {
 /// What becomes of our entry if the node grants the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnGrant {
-    /// Other nodes may refuse, replicas may not confirm, or the next waiter has to be woken: [`Leave`] follows.
+    /// The entry stays until a [`Leave`] follows, because other nodes may refuse, replicas may not confirm, or the next waiter has to be woken.
     Stay,
     Leave,
 }
@@ -67,12 +67,12 @@ pub struct Place {
     pub now: Option<u64>,
 }
 
-/// From the best to the worst.
+/// An attempt's position in the wait queue. The variants are ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// Without a ticket: nobody waits. With one: the wait queue cannot be used.
+    /// For an attempt without a ticket, nobody waits. For an attempt with a ticket, the wait queue cannot be used.
     NoQueue,
-    /// Counted from 1.
+    /// The position in the wait queue, counted from 1.
     At(usize),
     /// Others wait, and the attempt had no ticket.
     Outside,
@@ -85,7 +85,7 @@ impl Place {
     pub(super) fn read(reply: &Value, micros: i64) -> Result<Self, Fault> {
         let place = Self { now: u64::try_from(micros).ok().filter(|now| *now > 0), ..Self::NO_QUEUE };
         let count = |number: &i64| usize::try_from(*number).map_err(|_| Fault::unexpected());
-        match worded(reply)? {
+        match split_first_word(reply)? {
             (b"no queue", []) => Ok(place),
             (b"outside", []) => Ok(Self { rank: Rank::Outside, ..place }),
             (b"at", [Value::Int(rank), Value::Int(reserved), Value::Int(offer), Value::Array(tickets)]) => {
@@ -93,7 +93,7 @@ impl Place {
                     rank: Rank::At(count(rank)?),
                     reserved: count(reserved)?,
                     offer_ends_in: (*offer > 0).then(|| Duration::from_millis(offer.unsigned_abs())),
-                    to_wake: tickets.iter().filter_map(ticket).collect(),
+                    to_wake: tickets.iter().filter_map(parse_ticket).collect(),
                     ..place
                 })
             }
@@ -101,14 +101,14 @@ impl Place {
         }
     }
 
-    /// Whether it is another's turn.
+    /// Whether it is another waiter's turn.
     pub fn is_behind(&self) -> bool {
         self.rank > Rank::At(1)
     }
 }
 
-pub(super) fn ticket(value: &Value) -> Option<Ticket> {
-    Ticket::parse(&text(value).ok()?)
+pub(super) fn parse_ticket(value: &Value) -> Option<Ticket> {
+    Ticket::parse(&reply_text(value).ok()?)
 }
 
 /// Leaves the wait queue, and passes on a wake-up that we may have consumed. The reply is the waiter to wake, if any.
@@ -122,11 +122,11 @@ impl Request for Leave<'_> {
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let ticket = self.ticket.map(|ticket| ticket.to_string()).unwrap_or_default();
-        LEAVE_QUEUE.on(self.key, names).arg(ticket).take()
+        LEAVE_QUEUE.eval(self.key, names).arg(ticket).take()
     }
 
     fn read(&self, reply: Value) -> Result<Self::Reply, Fault> {
-        Ok(ticket(&reply))
+        Ok(parse_ticket(&reply))
     }
 
     fn needs(&self) -> (&Key, &'static [&'static str]) {
@@ -137,15 +137,20 @@ impl Request for Leave<'_> {
 /// Who checks that a woken waiter comes to take the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeupChecker {
-    /// We wait too.
+    /// We check it ourselves, because we are waiting too.
     Ourselves,
-    /// We leave, so one more waiter is woken for that.
+    /// We are leaving, so one more waiter is woken to check it.
     Another,
 }
 
 /// Wakes the waiters with these tickets.
-pub fn wake_waiters<'a>(key: &'a Key, tickets: &'a [Ticket], watcher: WakeupChecker) -> YesNoRequest<'a> {
+pub fn wake_waiters<'a>(key: &'a Key, tickets: &'a [Ticket], checker: WakeupChecker) -> YesNoRequest<'a> {
     YesNoRequest::new(key, move |names| {
-        WAKE_WAITERS.command(key, |wake| watcher == WakeupChecker::Another && names.has(wake), tickets, names)
+        WAKE_WAITERS.eval_with_keys(
+            key,
+            |wake| checker == WakeupChecker::Another && names.has(wake),
+            tickets,
+            names,
+        )
     })
 }
