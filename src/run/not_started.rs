@@ -11,8 +11,8 @@ use crate::secrets::only_name;
 use crate::stored::{Holder, Record, RecordedEnd};
 use std::time::SystemTime;
 
-/// Sends one request, and ignores its result: the run exits with `status` whatever Redis answers.
-pub(super) fn record(config: &RunConfig, nodes: &mut Nodes, status: ExitStatus) {
+/// Records the failed start with one request. The result is ignored, because the run exits with `status` whatever Redis answers.
+pub(super) fn record_failed_start(config: &RunConfig, nodes: &mut Nodes, status: ExitStatus) {
     let Some((_, tick)) = config.scheduled() else { return };
     let now = SystemTime::now();
     let holder = Holder { program: program_name(config.argv[0].to_bytes()), ..config.options.holder.clone() };
@@ -28,6 +28,8 @@ pub(super) fn record(config: &RunConfig, nodes: &mut Nodes, status: ExitStatus) 
         nodes.ask(RecordNotStarted { key: config.options.key(), tick, record }, BootTime::NEVER, &mut Never);
 }
 
+/// Returns the program name to store for `command`.
+///
 /// A command that cannot be found may be a whole shell line, an assignment or a URL, so only its first word is stored. The
 /// rest may contain a password.
 fn program_name(command: &[u8]) -> String {
