@@ -25,11 +25,15 @@ impl Fingerprint {
             word.split(move |byte| is_url && *byte == b'/')
         });
         let words = words.map(|word| word.strip_suffix(b"/").unwrap_or(word));
-        Self { command: of_names(arguments.clone()), words: Some(of_names(words)), script: None }
+        Self {
+            command: hash_base_names(arguments.clone()),
+            words: Some(hash_base_names(words)),
+            script: None,
+        }
     }
 
     pub fn with_script(self, script: Option<&[u8]>) -> Self {
-        Self { script: script.map(|script| of_names(std::iter::once(script))), ..self }
+        Self { script: script.map(|script| hash_base_names(std::iter::once(script))), ..self }
     }
 
     /// Whether the command is an interpreter, whose name does not tell which job it runs.
@@ -37,7 +41,7 @@ impl Fingerprint {
         self.script.is_some()
     }
 
-    /// Whether both are known to give their interpreters different scripts.
+    /// Whether both command lines are known to give their interpreters different scripts.
     pub fn runs_another_script(self, other: Self) -> bool {
         self.script.zip(other.script).is_some_and(|(ours, theirs)| ours != theirs)
     }
@@ -49,7 +53,7 @@ impl Fingerprint {
 }
 
 /// Hashes the base names of `paths`.
-fn of_names<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
+fn hash_base_names<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
     hash(paths.map(|path| path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)))
 }
 

@@ -30,10 +30,13 @@ impl Schedule {
     /// The form for a tick record. If the zone's rule is unknown, its offset at `time` stands in for the rule.
     pub fn stored(&self, time: u64) -> StoredSchedule {
         let rule = self.zone.rule.clone().unwrap_or_else(|| {
-            let east = self.zoned(time).map_or(0, |time| time.offset().seconds());
-            // POSIX counts to the west.
-            let ((sign, west), seconds) = (if east < 0 { ('-', '+') } else { ('+', '-') }, east.abs());
-            let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+            let east = self.to_zoned_time(time).map_or(0, |time| time.offset().seconds());
+            // POSIX counts offsets to the west, so the sign in the rule is the opposite of the sign in the name.
+            let sign = if east < 0 { '-' } else { '+' };
+            let west = if east < 0 { '+' } else { '-' };
+            let seconds = east.abs();
+            let hours = seconds / 3600;
+            let minutes = seconds / 60 % 60;
             if east == 0 {
                 "UTC0".into()
             } else {
@@ -51,7 +54,7 @@ impl StoredSchedule {
         Some(Expression::parse(&self.cron).ok()?.in_zone(Zone::from_rule(&self.rule)?))
     }
 
-    /// Keeps `before` as the previous schedule if it has other ticks, and otherwise keeps the one before that.
+    /// Keeps `before` as the previous schedule if it has other ticks, and otherwise keeps the previous schedule of `before`.
     pub(super) fn replacing(self, before: Self, now: u64) -> Self {
         let has_same_ticks = (&self.cron, &self.rule) == (&before.cron, &before.rule)
             || self
@@ -69,7 +72,7 @@ impl StoredSchedule {
         }
     }
 
-    /// `'0 3 * * *' (Europe/Berlin)`
+    /// Formats the schedule for messages, as in `'0 3 * * *' (Europe/Berlin)`.
     pub fn describe(&self) -> String {
         describe(&self.cron, &self.zone)
     }
