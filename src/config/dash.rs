@@ -7,11 +7,11 @@ use crate::exit_status::{UserError, usage};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-/// `program` is the base name of the command's first word, or of what that launches.
-pub(super) fn warn_of_background(command: &[OsString], program: &str) -> Option<UserError> {
+/// Returns a warning if `command` gives dash code that contains `&>`. `program` is the base name of the command's first word, or of the program that this word launches.
+pub(super) fn background_job_warning(command: &[OsString], program: &str) -> Option<UserError> {
     let mut words = command.iter().skip_while(|word| base_name(word) != program);
     let shell = words.next()?;
-    let is_at_risk = redirects_as_in_bash(code_in(words.map(|word| word.as_bytes()))?)
+    let is_at_risk = has_bash_redirection(shell_code_argument(words.map(|word| word.as_bytes()))?)
         && look_up(shell).ok()?.canonicalize().ok()?.ends_with("dash");
     is_at_risk.then(|| {
         let shell = escape(shell.as_bytes());
@@ -23,7 +23,7 @@ pub(super) fn warn_of_background(command: &[OsString], program: &str) -> Option<
 }
 
 /// The code among the `arguments` of a shell, if one of the options is `-c`.
-fn code_in<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
+fn shell_code_argument<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
     let mut has_c = false;
     loop {
         let word = arguments.next()?;
@@ -38,16 +38,22 @@ fn code_in<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]
 
 /// Whether `code` surely has the operator `&>`. A false warning would have cron send a mail for every run, so the search
 /// ends at a here-document, and at a substitution whose end is not obvious.
-fn redirects_as_in_bash(code: &[u8]) -> bool {
-    let (mut rest, mut quote, mut previous) = (code, None, b' ');
+fn has_bash_redirection(code: &[u8]) -> bool {
+    let mut rest = code;
+    let mut quote = None;
+    let mut previous = b' ';
     while let [byte, after @ ..] = rest {
         let mut skipped = Some(0);
         match (quote, *byte, after.first()) {
             (Some(open), ..) if open == *byte => quote = None,
             (None | Some(b'"'), b'\\', Some(_)) => skipped = Some(1),
-            (None | Some(b'"'), b'$', Some(b'(')) => skipped = plain_until(b')', &after[1..]).map(|n| n + 1),
-            (None | Some(b'"'), b'$', Some(b'{')) => skipped = plain_until(b'}', &after[1..]).map(|n| n + 1),
-            (None | Some(b'"'), b'`', _) => skipped = plain_until(b'`', after),
+            (None | Some(b'"'), b'$', Some(b'(')) => {
+                skipped = length_of_plain_substitution(b')', &after[1..]).map(|n| n + 1);
+            }
+            (None | Some(b'"'), b'$', Some(b'{')) => {
+                skipped = length_of_plain_substitution(b'}', &after[1..]).map(|n| n + 1);
+            }
+            (None | Some(b'"'), b'`', _) => skipped = length_of_plain_substitution(b'`', after),
             (None, b'<', Some(b'<')) => return false,
             (None, b'\'' | b'"', _) => quote = Some(*byte),
             (None, b'#', _) if b" \t\n;&|()".contains(&previous) => quote = Some(b'\n'),
@@ -55,13 +61,14 @@ fn redirects_as_in_bash(code: &[u8]) -> bool {
             _ => {}
         }
         let Some(skipped) = skipped else { return false };
-        (rest, previous) = (&after[skipped..], *byte);
+        rest = &after[skipped..];
+        previous = *byte;
     }
     false
 }
 
 /// The length of `code` up to and including `end`, unless something in between could give `end` another meaning.
-fn plain_until(end: u8, code: &[u8]) -> Option<usize> {
+fn length_of_plain_substitution(end: u8, code: &[u8]) -> Option<usize> {
     let inside = &code[..code.iter().position(|byte| *byte == end)?];
     let is_plain = !inside.iter().any(|byte| b"'\"`\\({#<".contains(byte))
         && !inside.windows(4).any(|word| word == b"case");
@@ -70,7 +77,7 @@ fn plain_until(end: u8, code: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::redirects_as_in_bash;
+    use super::has_bash_redirection;
 
     #[test]
     fn only_the_bare_operator_counts() {
@@ -82,7 +89,7 @@ mod tests {
             "# it's\njob &>log",
             "job \"${HOME}\" $(date +%F) `id` &>log",
         ] {
-            assert!(redirects_as_in_bash(code.as_bytes()), "{code}");
+            assert!(has_bash_redirection(code.as_bytes()), "{code}");
         }
         for code in [
             "job >log 2>&1",
@@ -100,7 +107,7 @@ mod tests {
             r#"x="$(case a in a) echo "&>";; esac)""#,
             "cat <<END\n&>\nEND",
         ] {
-            assert!(!redirects_as_in_bash(code.as_bytes()), "{code}");
+            assert!(!has_bash_redirection(code.as_bytes()), "{code}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A cache of the settings, password and certificate files. It can be refreshed, because credentials may expire within
 //! minutes while a run lasts for hours.
 
-use super::values::decoded;
+use super::values::decode_to_utf8;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{Error, Read, Result};
@@ -10,38 +10,45 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf, absolute};
 
 /// A larger file must be the wrong one: even a system's CA bundle is only about 250 KB.
-const LONGEST: u64 = 16 * 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The paths that name a descriptor of this process.
-const DESCRIPTORS: [&str; 3] = ["/dev/fd", "/dev/stdin", "/proc/self/fd"];
+const DESCRIPTOR_PATHS: [&str; 3] = ["/dev/fd", "/dev/stdin", "/proc/self/fd"];
 
 /// File contents, keyed by the path as it was given.
 #[derive(Default)]
-pub(super) struct Files(BTreeMap<PathBuf, Known>);
+pub(super) struct FileCache(BTreeMap<PathBuf, CachedFile>);
 
-struct Known {
-    /// Absolute, so that it does not depend on the working directory.
+struct CachedFile {
+    /// The path is absolute, so that it does not depend on the working directory.
     file: PathBuf,
     /// `None` if it is not a regular file: a pipe cannot be read twice.
-    version: Option<Version>,
+    version: Option<FileVersion>,
     text: Vec<u8>,
 }
 
-/// Device, inode, size and ctime (seconds, nanoseconds): changes whenever the file does.
-type Version = (u64, u64, u64, i64, i64);
+/// The metadata that changes whenever a file does.
+#[derive(PartialEq, Eq)]
+struct FileVersion {
+    device: u64,
+    inode: u64,
+    size: u64,
+    ctime_seconds: i64,
+    ctime_nanoseconds: i64,
+}
 
-impl Files {
+impl FileCache {
     /// Returns the contents in UTF-8, without a byte order mark. They are cached until [`Self::refresh`].
     pub(super) fn read(&mut self, name: &Path) -> Result<&[u8]> {
         if !self.0.contains_key(name) {
             let mut file = absolute(name)?;
             let opened = File::open(&file)?;
-            let (version, text) = read(&opened)?;
-            // A run lets go of the descriptors that it has inherited, so it needs one of its own to read this again.
-            if version.is_some() && DESCRIPTORS.iter().any(|place| file.starts_with(place)) {
+            let (version, text) = read_with_version(&opened)?;
+            // A run lets go of the descriptors that it has inherited, so it needs one of its own to read this file again.
+            if version.is_some() && DESCRIPTOR_PATHS.iter().any(|place| file.starts_with(place)) {
                 file = format!("/proc/self/fd/{}", opened.into_raw_fd()).into();
             }
-            self.0.insert(name.to_owned(), Known { file, version, text });
+            self.0.insert(name.to_owned(), CachedFile { file, version, text });
         }
         Ok(&self.0[name].text)
     }
@@ -49,17 +56,18 @@ impl Files {
     /// Rereads modified files and returns whether any contents changed. An unreadable file keeps its cached contents.
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
-        for known in self.0.values_mut().filter(|known| known.version.is_some()) {
+        for cached in self.0.values_mut().filter(|cached| cached.version.is_some()) {
             // Non-blocking, in case the file was replaced by a pipe.
-            let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&known.file);
+            let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&cached.file);
             let Ok(file) = file else { continue };
-            let version = file.metadata().ok().and_then(|metadata| version(&metadata));
+            let version = file.metadata().ok().and_then(|metadata| file_version(&metadata));
             if version.is_some()
-                && version != known.version
-                && let Ok((version, text)) = read(&file)
+                && version != cached.version
+                && let Ok((version, text)) = read_with_version(&file)
             {
-                has_changed |= text != known.text;
-                (known.version, known.text) = (version, text);
+                has_changed |= text != cached.text;
+                cached.version = version;
+                cached.text = text;
             }
         }
         has_changed
@@ -67,21 +75,27 @@ impl Files {
 
     /// Whether any of the files can be reread.
     pub(super) fn may_change(&self) -> bool {
-        self.0.values().any(|known| known.version.is_some())
+        self.0.values().any(|cached| cached.version.is_some())
     }
 }
 
-fn read(mut file: &File) -> Result<(Option<Version>, Vec<u8>)> {
+fn read_with_version(mut file: &File) -> Result<(Option<FileVersion>, Vec<u8>)> {
     // Take the version first, so that the next refresh detects a change made during the read.
-    let version = version(&file.metadata()?);
+    let version = file_version(&file.metadata()?);
     let mut text = Vec::new();
-    file.by_ref().take(LONGEST + 1).read_to_end(&mut text)?;
-    if text.len() as u64 > LONGEST {
+    file.by_ref().take(MAX_FILE_BYTES + 1).read_to_end(&mut text)?;
+    if text.len() as u64 > MAX_FILE_BYTES {
         return Err(Error::other("too long"));
     }
-    Ok((version, decoded(text)))
+    Ok((version, decode_to_utf8(text)))
 }
 
-fn version(file: &Metadata) -> Option<Version> {
-    file.is_file().then(|| (file.dev(), file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+fn file_version(file: &Metadata) -> Option<FileVersion> {
+    file.is_file().then(|| FileVersion {
+        device: file.dev(),
+        inode: file.ino(),
+        size: file.len(),
+        ctime_seconds: file.ctime(),
+        ctime_nanoseconds: file.ctime_nsec(),
+    })
 }

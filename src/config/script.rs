@@ -5,17 +5,17 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 const SHELLS: [&str; 7] = ["ash", "bash", "dash", "fish", "ksh", "sh", "zsh"];
-const OTHERS: [&str; 9] = ["Rscript", "java", "lua", "node", "perl", "php", "pwsh", "python", "ruby"];
+const OTHER_INTERPRETERS: [&str; 9] =
+    ["Rscript", "java", "lua", "node", "perl", "php", "pwsh", "python", "ruby"];
 
 /// Options of these interpreters whose value is a word of its own, and no script.
-const WITH_VALUE: [&str; 9] = ["-o", "-O", "-W", "-X", "-d", "-I", "-r", "-cp", "-classpath"];
+const OPTIONS_WITH_VALUE: [&str; 9] = ["-o", "-O", "-W", "-X", "-d", "-I", "-r", "-cp", "-classpath"];
 
-/// The script, module or archive, or the first word of a shell's `-c`. `program` is the command's first word, or what
-/// that launches. `None` if it is no interpreter, or if it is given code that has no name.
-pub(super) fn script<'a>(command: &'a [OsString], program: &str) -> Option<&'a OsStr> {
+/// Returns the script, module or archive that an interpreter runs, or the first word of a shell's `-c`. `program` is the command's first word, or the program that this word launches. Returns `None` if `program` is no interpreter, or if it is given code that has no name.
+pub(super) fn interpreted_script<'a>(command: &'a [OsString], program: &str) -> Option<&'a OsStr> {
     let name = program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     let is_shell = SHELLS.contains(&name);
-    if !is_shell && !OTHERS.contains(&name) {
+    if !is_shell && !OTHER_INTERPRETERS.contains(&name) {
         return None;
     }
     let mut words = command.iter().skip_while(|word| base_name(word) != program).skip(1);
@@ -23,25 +23,27 @@ pub(super) fn script<'a>(command: &'a [OsString], program: &str) -> Option<&'a O
         let word = words.next()?;
         match word.as_bytes() {
             [b'-', letters @ .., b'c'] if is_shell && !letters.contains(&b'-') => {
-                return first_word(words.next()?);
+                return first_command_word(words.next()?);
             }
             b"-c" | b"-e" if !is_shell => return None,
-            _ if WITH_VALUE.iter().any(|option| word == option) => drop(words.next()),
+            _ if OPTIONS_WITH_VALUE.iter().any(|option| word == option) => {
+                words.next();
+            }
             [b'-', ..] => {}
             _ => return Some(word),
         }
     }
 }
 
-/// Skips assignments, whose values may differ between hosts.
-fn first_word(code: &OsStr) -> Option<&OsStr> {
+/// Returns the first word of shell code. Skips assignments, whose values may differ between hosts.
+fn first_command_word(code: &OsStr) -> Option<&OsStr> {
     let mut words = code.as_bytes().split(|byte| b" \t\n<>|;&".contains(byte));
     words.find(|word| !word.is_empty() && !word.contains(&b'=')).map(OsStr::from_bytes)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::script;
+    use super::interpreted_script;
     use std::ffi::{OsStr, OsString};
 
     #[test]
@@ -56,7 +58,7 @@ mod tests {
             ("backup,--shell,sh,web1", "backup", None),
         ] {
             let words: Vec<OsString> = line.split(',').map(Into::into).collect();
-            assert_eq!(script(&words, program), expected.map(OsStr::new), "{line}");
+            assert_eq!(interpreted_script(&words, program), expected.map(OsStr::new), "{line}");
         }
     }
 }
