@@ -1,13 +1,13 @@
-//! What an unknown option may have meant. No guess is better than a far one.
+//! Guesses what an unknown option may have meant. It is better to make no guess than a far-fetched one.
 
 use super::is_subcommand;
 use clap::Command;
 use std::ffi::OsString;
 
-pub(super) const NAMES_A_HOST: &str = "did you mean --url HOST:PORT?";
+pub(super) const USE_URL_HINT: &str = "did you mean --url HOST:PORT?";
 
-/// The hint for `option`, which the line `words` does not know.
-pub(super) fn hint(option: &str, words: &[OsString]) -> String {
+/// Returns the hint for the unknown `option` in the command line `words`.
+pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
     let all = super::command();
     let subcommand = words
         .first()
@@ -18,13 +18,13 @@ pub(super) fn hint(option: &str, words: &[OsString]) -> String {
     let known = match (option, value.filter(|value| !value.starts_with('-'))) {
         // The options of redis-cli and of other Redis tools.
         ("--host" | "--port" | "--socket" | "--redis" | "--redis-url" | "--server" | "--uri", _) => {
-            Some(NAMES_A_HOST)
+            Some(USE_URL_HINT)
         }
-        ("-p", Some(port)) if port.parse::<u16>().is_ok() => Some(NAMES_A_HOST),
+        ("-p", Some(port)) if port.parse::<u16>().is_ok() => Some(USE_URL_HINT),
         ("-s", Some(path)) if path.contains('/') => Some("did you mean --url PATH?"),
         ("--pass" | "--password" | "--askpass", _) => Some("did you mean --password-file FILE?"),
         ("-a", value) if value.is_some() || is_attached => Some("did you mean --password-file FILE?"),
-        // Those of flock(1).
+        // The options of flock(1).
         ("-o" | "--close", _) if subcommand.is_none() => {
             Some("leave it out: processes that outlive the command never keep the lock")
         }
@@ -35,12 +35,12 @@ pub(super) fn hint(option: &str, words: &[OsString]) -> String {
         ("--limit" | "--max-time" | "--max-runtime" | "--run-timeout", _) if subcommand.is_none() => {
             Some("to limit how long the command runs: --time-limit 2h")
         }
-        // Those of schedulers, other lock tools and client libraries.
+        // The options of schedulers, other lock tools and client libraries.
         ("--db" | "--database", _) => Some("did you mean --url redis://HOST:PORT/DATABASE?"),
         ("--insecure", _) => {
             Some("verification cannot be turned off: pass the server's certificate with --cacert FILE")
         }
-        _ if subcommand.is_none() => for_a_run(option),
+        _ if subcommand.is_none() => hint_for_foreign_run_option(option),
         _ => None,
     };
     let name = option.strip_prefix("--");
@@ -52,13 +52,13 @@ pub(super) fn hint(option: &str, words: &[OsString]) -> String {
     };
     known
         .map(str::to_owned)
-        .or_else(|| misspelt(name?, subcommand.unwrap_or(&all)))
-        .or_else(|| of_another(name?, subcommand, &all))
+        .or_else(|| spelling_hint(name?, subcommand.unwrap_or(&all)))
+        .or_else(|| hint_for_misplaced_option(name?, subcommand, &all))
         .unwrap_or_else(help)
 }
 
 /// Other tools' names for the options of a run.
-fn for_a_run(option: &str) -> Option<&'static str> {
+fn hint_for_foreign_run_option(option: &str) -> Option<&'static str> {
     Some(match option {
         "--cron" | "--crontab" => "did you mean --schedule '0 3 * * *'?",
         "--every" | "--interval" | "--period" => "did you mean --schedule, or --once-per TIME?",
@@ -72,19 +72,21 @@ fn for_a_run(option: &str) -> Option<&'static str> {
     })
 }
 
-/// Suggests the option of `command` that begins with `name`, or differs from it by one slip for every four letters.
-fn misspelt(name: &str, command: &Command) -> Option<String> {
-    let slips = |long: &str| strsim::damerau_levenshtein(name, long);
-    let is_near =
-        |long: &&str| name.len() > 2 && long.starts_with(name) || slips(long) <= (name.len() / 4).clamp(1, 2);
+/// Suggests the option of `command` that begins with `name`, or differs from it by one typing error for every four letters.
+fn spelling_hint(name: &str, command: &Command) -> Option<String> {
+    let edit_distance = |long: &str| strsim::damerau_levenshtein(name, long);
+    let is_near = |long: &&str| {
+        name.len() > 2 && long.starts_with(name) || edit_distance(long) <= (name.len() / 4).clamp(1, 2)
+    };
     let longs = command.get_arguments().filter_map(clap::Arg::get_long).chain(["help"]);
-    longs.filter(is_near).min_by_key(|long| slips(long)).map(|long| format!("did you mean --{long}?"))
+    longs.filter(is_near).min_by_key(|long| edit_distance(long)).map(|long| format!("did you mean --{long}?"))
 }
 
-/// Names who has the option: a run, or a subcommand.
-fn of_another(name: &str, subcommand: Option<&Command>, all: &Command) -> Option<String> {
-    let has_it = |command: &&Command| command.get_arguments().any(|option| option.get_long() == Some(name));
-    let owner = if has_it(&all) { "a run" } else { all.get_subcommands().find(has_it)?.get_name() };
+/// Returns a hint that says where the option `name` belongs: to a run, or to another subcommand.
+fn hint_for_misplaced_option(name: &str, subcommand: Option<&Command>, all: &Command) -> Option<String> {
+    let has_option =
+        |command: &&Command| command.get_arguments().any(|option| option.get_long() == Some(name));
+    let owner = if has_option(&all) { "a run" } else { all.get_subcommands().find(has_option)?.get_name() };
     Some(format!(
         "--{name} is an option of {owner}, not of {}",
         subcommand.map_or("a run", Command::get_name)

@@ -6,7 +6,8 @@ use std::ffi::OsString;
 /// Parses `OPTION VALUE … -- COMMAND …` if it has a key and only the most common options. Otherwise returns `None`,
 /// leaving the parsing and all error messages to clap.
 pub fn plain_run(words: &[OsString]) -> Option<RunArgs> {
-    let (mut run, mut words) = (RunArgs::default(), words.iter());
+    let mut run = RunArgs::default();
+    let mut words = words.iter();
     loop {
         let option = words.next()?.to_str()?;
         let mut value = || words.next().filter(|value| !value.as_encoded_bytes().starts_with(b"-")).cloned();

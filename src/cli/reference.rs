@@ -29,7 +29,7 @@ pub fn run_arguments() -> Vec<ArgumentText> {
     let mut command = super::run_command();
     // This adds --help and --version.
     command.build();
-    command.get_arguments().map(text_of).collect()
+    command.get_arguments().map(argument_text).collect()
 }
 
 pub fn subcommand_texts() -> Vec<SubcommandText> {
@@ -40,7 +40,11 @@ pub fn subcommand_texts() -> Vec<SubcommandText> {
         let codes = codes.lines().filter_map(|line| line.trim_start().split_once(' '));
         SubcommandText {
             name: subcommand.get_name().to_owned(),
-            arguments: subcommand.get_arguments().map(text_of).filter(|text| text.group.is_none()).collect(),
+            arguments: subcommand
+                .get_arguments()
+                .map(argument_text)
+                .filter(|text| text.group.is_none())
+                .collect(),
             examples: examples.lines().skip(1).map(|line| line.trim_start().to_owned()).collect(),
             exit_codes: codes.map(|(code, meaning)| (code.into(), meaning.trim_start().into())).collect(),
         }
@@ -48,7 +52,7 @@ pub fn subcommand_texts() -> Vec<SubcommandText> {
     texts.collect()
 }
 
-fn text_of(argument: &Arg) -> ArgumentText {
+fn argument_text(argument: &Arg) -> ArgumentText {
     let short = argument.get_short().map(|letter| format!("-{letter}"));
     let long = argument.get_long_and_visible_aliases().unwrap_or_default();
     let value = argument.get_value_names().and_then(<[_]>::first);
