@@ -1,6 +1,6 @@
 //! `acquire --keep-alive` and `acquire --pid`: the process that stays behind to renew the lock.
 
-use super::names::Names;
+use super::names::LockNames;
 use super::redis_access::RedisAccess;
 use crate::child::{Background, Watched};
 use crate::cli::AcquireArgs;
@@ -16,7 +16,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-const CANNOT_WATCH: &str = "cannot watch the process of --pid";
+const CANNOT_WATCH_MESSAGE: &str = "cannot watch the process of --pid";
 
 pub(super) struct KeepAlive {
     /// The lease to renew, unless `--ttl` is shorter.
@@ -24,37 +24,37 @@ pub(super) struct KeepAlive {
     background: Background,
     /// The process of `--pid`.
     owner: Option<Watched>,
-    /// Becomes readable when that process exits.
+    /// Becomes readable when the process of `--pid` exits.
     owner_exit: Option<OwnedFd>,
 }
 
 impl KeepAlive {
     /// `None` if no option asks for renewals. Otherwise this forks, and returns only in the background process. There must
     /// be no other thread.
-    pub(super) fn prepare(args: &AcquireArgs, names: &Names) -> Result<Option<Self>> {
+    pub(super) fn prepare(args: &AcquireArgs, names: &LockNames) -> Result<Option<Self>> {
         let option = match args.pid {
             Some(_) => "--pid",
             None if args.keep_alive => "--keep-alive",
             None => return Ok(None),
         };
-        let owner = args.pid.as_deref().map(owner).transpose()?;
-        refuse_where_impossible(option, names)?;
+        let owner = args.pid.as_deref().map(watch_owner_process).transpose()?;
+        check_keep_alive_is_possible(option, names)?;
         let lease = config::ttl(None)?;
         let background = Background::fork().context("cannot fork")?;
-        let owner_exit = owner.as_ref().map(Watched::exit_fd).transpose().context(CANNOT_WATCH)?;
+        let owner_exit = owner.as_ref().map(Watched::exit_fd).transpose().context(CANNOT_WATCH_MESSAGE)?;
         Ok(Some(Self { lease, background, owner, owner_exit }))
     }
 
     /// With `--pid`: a descriptor that is readable when `signals` is, or once the process has exited.
-    pub(super) fn signal_or_exit(&self, signals: BorrowedFd<'_>) -> Result<Option<OwnedFd>> {
-        let either = |exit: &OwnedFd| {
+    pub(super) fn signal_or_exit_fd(&self, signals: BorrowedFd<'_>) -> Result<Option<OwnedFd>> {
+        let combine_with_signals = |exit: &OwnedFd| {
             let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
             for fd in [signals, exit.as_fd()] {
                 epoll.add(fd, EpollEvent::new(EpollFlags::EPOLLIN, 0))?;
             }
             nix::Result::Ok(epoll.0)
         };
-        self.owner_exit.as_ref().map(either).transpose().context(CANNOT_WATCH)
+        self.owner_exit.as_ref().map(combine_with_signals).transpose().context(CANNOT_WATCH_MESSAGE)
     }
 
     /// The number that `--pid` gave, if that process has exited.
@@ -63,7 +63,7 @@ impl KeepAlive {
     }
 
     /// Lets the caller go on, and renews the lock until it is gone, `--ttl` is over, or `redis.signals` is readable.
-    pub(super) fn stay_behind(
+    pub(super) fn renew_in_background(
         self,
         mut redis: RedisAccess,
         options: &LockOptions,
@@ -81,7 +81,7 @@ impl KeepAlive {
 }
 
 /// The process that `--pid` names.
-fn owner(text: &OsStr) -> Result<Watched, UserError> {
+fn watch_owner_process(text: &OsStr) -> Result<Watched, UserError> {
     let Some(pid) = text.to_str().and_then(|text| text.parse::<i32>().ok()).filter(|pid| *pid > 0) else {
         let advice = if text == "0" {
             "$PPID is 0 if the parent is outside the container; use --keep-alive there"
@@ -98,7 +98,7 @@ fn owner(text: &OsStr) -> Result<Watched, UserError> {
 }
 
 /// Fails where `option`, which asks for renewals, cannot work.
-fn refuse_where_impossible(option: &str, names: &Names) -> Result<(), UserError> {
+fn check_keep_alive_is_possible(option: &str, names: &LockNames) -> Result<(), UserError> {
     if names.may_be_several() {
         let fact = format!("{option} cannot be combined with several locks");
         return Err(config_error(fact).hint("name one lock"));

@@ -5,8 +5,8 @@ use anyhow::{Context, Result};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
-/// Title and text of the sections that follow SUBCOMMANDS. [`paragraphs`] describes the format.
-const SECTIONS: &[(&str, &str)] = &[
+/// Title and text of the sections that follow SUBCOMMANDS. [`append_paragraphs`] describes the format.
+const CLOSING_SECTIONS: &[(&str, &str)] = &[
     ("KINDS OF LOCKS", include_str!("man/locks.txt")),
     ("SCHEDULED JOBS", include_str!("man/schedules.txt")),
     ("REDIS", include_str!("man/redis.txt")),
@@ -23,18 +23,18 @@ const SECTIONS: &[(&str, &str)] = &[
 ];
 
 /// An introduction, and then a text for each subcommand under the subheading `# NAME`.
-const SUBCOMMANDS: &str = include_str!("man/subcommands.txt");
+const SUBCOMMANDS_TEXT: &str = include_str!("man/subcommands.txt");
 
 /// When the manual page was last changed in substance.
-const DATE: &str = "2026-12-26";
+const LAST_CHANGE_DATE: &str = "2026-12-26";
 
-pub(super) fn man() -> Result<Vec<u8>> {
+pub(super) fn render_man_page() -> Result<Vec<u8>> {
     let mut page = Vec::new();
     let command = cli::run_command()
         .before_long_help(None::<&str>)
         .after_help(None::<&str>)
         .after_long_help(None::<&str>);
-    let man = Man::new(command).title("REDLOCK-RUN").section("1").date(DATE);
+    let man = Man::new(command).title("REDLOCK-RUN").section("1").date(LAST_CHANGE_DATE);
     man.render_title(&mut page)?;
     // Turn off hyphenation, so that addresses and options can be copied intact.
     Roff::new().control("nh", []).control("ad", ["l"]).to_writer(&mut page)?;
@@ -42,23 +42,28 @@ pub(super) fn man() -> Result<Vec<u8>> {
     synopsis().to_writer(&mut page)?;
     section("DESCRIPTION", include_str!("man/description.txt")).to_writer(&mut page)?;
     section("EXAMPLES", include_str!("man/examples.txt")).to_writer(&mut page)?;
-    run_options().to_writer(&mut page)?;
-    subcommands()?.to_writer(&mut page)?;
-    for (title, text) in SECTIONS {
+    options_section().to_writer(&mut page)?;
+    subcommands_section()?.to_writer(&mut page)?;
+    for (title, text) in CLOSING_SECTIONS {
         section(title, text).to_writer(&mut page)?;
     }
-    Ok(fold(&String::from_utf8(page)?).into_bytes())
+    Ok(wrap_long_lines(&String::from_utf8(page)?).into_bytes())
 }
 
 /// Wraps long lines at spaces, as man page tools expect. Roff requests, tags and verbatim lines stay whole.
-fn fold(page: &str) -> String {
-    const WIDEST: usize = 80;
-    let (mut folded, mut is_verbatim) = (String::new(), false);
+fn wrap_long_lines(page: &str) -> String {
+    const MAX_LINE_WIDTH: usize = 80;
+    let mut folded = String::new();
+    let mut is_verbatim = false;
     for line in page.lines().map(str::trim_end) {
         let mut rest = line;
         is_verbatim = line == ".nf" || is_verbatim && line != ".fi";
-        while rest.len() > WIDEST && !line.starts_with('.') && !is_verbatim && !is_tag(&folded) {
-            let Some(space) = rest[..WIDEST].rfind(' ').or_else(|| rest.find(' ')) else { break };
+        while rest.len() > MAX_LINE_WIDTH
+            && !line.starts_with('.')
+            && !is_verbatim
+            && !is_next_line_a_tag(&folded)
+        {
+            let Some(space) = rest[..MAX_LINE_WIDTH].rfind(' ').or_else(|| rest.find(' ')) else { break };
             folded.push_str(&rest[..space]);
             folded.push('\n');
             rest = &rest[space + 1..];
@@ -73,7 +78,7 @@ fn fold(page: &str) -> String {
 }
 
 /// Whether the line that follows `page` is the tag of a paragraph.
-fn is_tag(page: &str) -> bool {
+fn is_next_line_a_tag(page: &str) -> bool {
     page.lines().next_back().is_some_and(|line| line.starts_with(".TP"))
 }
 
@@ -102,7 +107,7 @@ fn synopsis() -> Roff {
 }
 
 /// The options of a run, in the groups that `--help` has.
-fn run_options() -> Roff {
+fn options_section() -> Roff {
     let arguments = cli::run_arguments();
     let mut groups = Vec::new();
     for argument in &arguments {
@@ -115,14 +120,14 @@ fn run_options() -> Roff {
     for group in groups {
         roff.control("SS", [group.as_deref().unwrap_or("General")]);
         for argument in arguments.iter().filter(|argument| argument.group == *group) {
-            describe(&mut roff, argument);
+            append_argument(&mut roff, argument);
         }
     }
     roff
 }
 
-fn subcommands() -> Result<Roff> {
-    let mut parts = SUBCOMMANDS.split("\n# ");
+fn subcommands_section() -> Result<Roff> {
+    let mut parts = SUBCOMMANDS_TEXT.split("\n# ");
     let mut roff = section("SUBCOMMANDS", parts.next().unwrap_or_default());
     let texts: Vec<_> = parts.filter_map(|part| part.split_once("\n\n")).collect();
     for subcommand in cli::subcommand_texts() {
@@ -132,12 +137,12 @@ fn subcommands() -> Result<Roff> {
             .find(|(heading, _)| heading == name)
             .with_context(|| format!("the man page has no text for {name}"))?;
         roff.control("SS", [format!("redlock-run {name}").as_str()]);
-        paragraphs(&mut roff, text);
+        append_paragraphs(&mut roff, text);
         for argument in &subcommand.arguments {
-            describe(&mut roff, argument);
+            append_argument(&mut roff, argument);
         }
         roff.control("PP", []).text([roman("Examples:")]);
-        verbatim(&mut roff, subcommand.examples.iter().map(String::as_str));
+        append_verbatim(&mut roff, subcommand.examples.iter().map(String::as_str));
         roff.control("PP", []).text([roman("Exit codes:")]).control("RS", ["4"]).control("PD", ["0"]);
         for (code, meaning) in &subcommand.exit_codes {
             roff.control("TP", ["4"]).text([bold(code)]).text([roman(meaning)]);
@@ -147,27 +152,27 @@ fn subcommands() -> Result<Roff> {
     Ok(roff)
 }
 
-fn describe(roff: &mut Roff, argument: &ArgumentText) {
+fn append_argument(roff: &mut Roff, argument: &ArgumentText) {
     let mut tag = Vec::new();
     if !argument.names.is_empty() {
         tag.push(bold(argument.names.join(", ")));
         tag.extend(argument.value.as_ref().map(|_| roman(" ")));
     }
     tag.extend(argument.value.as_ref().map(italic));
-    // The width is given because a list before this paragraph would pass its own on.
+    // The width is given because a list before this paragraph would otherwise pass on its own width.
     roff.control("TP", ["7"]).text(tag).text([roman(&argument.help)]);
 }
 
 fn section(title: &str, text: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", [title]);
-    paragraphs(&mut roff, text);
+    append_paragraphs(&mut roff, text);
     roff
 }
 
-/// Empty lines separate paragraphs. `# Title` is a subheading, `term<TAB>text` is a tagged paragraph, `- text` is an
+/// Converts `text` to roff. Empty lines separate paragraphs. `# Title` is a subheading, `term<TAB>text` is a tagged paragraph, `- text` is an
 /// item of a list, and an indented paragraph is printed verbatim.
-fn paragraphs(roff: &mut Roff, text: &str) {
+fn append_paragraphs(roff: &mut Roff, text: &str) {
     let mut follows_heading = true;
     for paragraph in text.trim_end().split("\n\n") {
         let joined = |text: &str| [roman(text.replace('\n', " "))];
@@ -182,7 +187,10 @@ fn paragraphs(roff: &mut Roff, text: &str) {
                 roff.control("PP", []);
             }
             if paragraph.starts_with("    ") {
-                verbatim(roff, paragraph.lines().map(|line| line.strip_prefix("    ").unwrap_or(line)));
+                append_verbatim(
+                    roff,
+                    paragraph.lines().map(|line| line.strip_prefix("    ").unwrap_or(line)),
+                );
             } else {
                 roff.text(joined(paragraph));
             }
@@ -191,7 +199,7 @@ fn paragraphs(roff: &mut Roff, text: &str) {
     }
 }
 
-fn verbatim<'a>(roff: &mut Roff, lines: impl Iterator<Item = &'a str>) {
+fn append_verbatim<'a>(roff: &mut Roff, lines: impl Iterator<Item = &'a str>) {
     roff.control("nf", []).control("RS", ["4"]);
     for line in lines {
         roff.text([roman(line)]);

@@ -27,13 +27,13 @@ use anyhow::Result;
 use std::io::IsTerminal;
 
 pub fn carry_out(subcommand: &Subcommand) -> Result<ProgramExit> {
-    let ending = dispatch(subcommand);
-    let has_succeeded = ending.as_ref().is_ok_and(|ending| *ending == ExitStatus::Success.into());
+    let exit = dispatch(subcommand);
+    let has_succeeded = exit.as_ref().is_ok_and(|exit| *exit == ExitStatus::Success.into());
     // A script that works stays silent, because cron would mail the warning.
     if !has_succeeded || std::io::stderr().is_terminal() {
-        odd_names::warn_of_url(odd_names::unchecked(subcommand));
+        odd_names::warn_of_url(odd_names::names_not_checked_for_urls(subcommand));
     }
-    ending
+    exit
 }
 
 fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
@@ -46,14 +46,14 @@ fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
         Subcommand::Pause(args) => pause::pause(args),
         Subcommand::Resume(args) => resume::resume(args),
         Subcommand::Forget(args) => forget::forget(args),
-        Subcommand::Completions(args) => print(completions(args.shell)),
-        Subcommand::Man => print(manual::man()?),
+        Subcommand::Completions(args) => print(completion_script(args.shell)),
+        Subcommand::Man => print(manual::render_man_page()?),
     }
 }
 
 /// Prints the shell completions for `words`.
 pub fn complete(words: &[String]) -> Result<ProgramExit> {
-    print(complete::answer(words))
+    print(complete::complete_last_word(words))
 }
 
 /// Prints `text` and returns success.
@@ -62,7 +62,7 @@ pub fn print(text: impl AsRef<[u8]>) -> Result<ProgramExit> {
     Ok(ExitStatus::Success.into())
 }
 
-const fn completions(shell: Shell) -> &'static str {
+const fn completion_script(shell: Shell) -> &'static str {
     match shell {
         Shell::Bash => include_str!("../../completions/redlock-run.bash"),
         Shell::Zsh => include_str!("../../completions/_redlock-run"),

@@ -18,7 +18,7 @@ use std::io::IsTerminal;
 use std::os::unix::ffi::OsStrExt;
 
 /// The names that a subcommand was given, unless it looks for URLs among them itself.
-pub(super) fn unchecked(subcommand: &Subcommand) -> &[OsString] {
+pub(super) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString] {
     match subcommand {
         Subcommand::Release(args) => &args.keys,
         Subcommand::Stop(args) => std::slice::from_ref(&args.key),
@@ -35,53 +35,46 @@ pub(super) fn unchecked(subcommand: &Subcommand) -> &[OsString] {
 
 /// Says that the first URL among `names` is not the address in use.
 pub(super) fn warn_of_url(names: &[OsString]) {
-    if let Some(url) = urls(names).next() {
-        warn(url);
+    if let Some(url) = urls_among(names).next() {
+        warn_that_url_is_a_name(url);
     }
 }
 
-/// For the subcommands that only report. Their answer would seem to be about the Redis in the URL, and their output
+/// Checks the names of a subcommand that only reports. With a URL among them, its answer would seem to be about the Redis in the URL, and its output
 /// would repeat its password.
 ///
-/// | a lock with that name | the URL has a password | result |
-/// |---|---|---|
-/// | exists | | nothing |
-/// | does not exist | yes | an error |
-/// | does not exist | no | a warning, because a free lock of `--no-trace` leaves nothing by which it is known |
-/// | Redis does not tell | | a warning; the subcommand then meets the same fault |
+/// - If a lock with that name exists, nothing happens.¶/// - If none exists and the URL has a password, that is an error.¶/// - If none exists and the URL has no password, a warning is printed, because a free lock of `--no-trace` leaves nothing by which it is known.¶/// - If Redis does not tell, a warning is printed; the subcommand then meets the same fault.
 pub(super) fn refuse_unknown_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
-    for url in urls(names) {
-        match is_a_lock(url, nodes) {
+    for url in urls_among(names) {
+        match lock_exists(url, nodes) {
             Ok(true) => {}
-            Ok(false) if has_password(url) => return Err(refusal(url, "there is no such lock")),
-            Ok(false) | Err(_) => warn(url),
+            Ok(false) if has_password(url) => return Err(url_as_name_error(url, "there is no such lock")),
+            Ok(false) | Err(_) => warn_that_url_is_a_name(url),
         }
     }
     Ok(())
 }
 
-/// For the subcommands that take locks. They would report success on the wrong Redis, and store the password there.
+/// Checks the names of a subcommand that takes locks. With a URL among them, it would report success on the wrong Redis, and store the password there.
 ///
-/// | the URL has a password | a lock with that name | result |
-/// |---|---|---|
-/// | yes | exists | nothing |
-/// | yes | does not exist, or Redis does not tell | an error |
-/// | no | | a warning on a terminal. A script that works stays silent, because cron would mail the warning |
+/// - A URL with a password is an error, unless Redis confirms that a lock with that name exists.¶/// - A URL without a password gets a warning on a terminal. A script that works stays silent, because cron would mail the warning.
 pub(super) fn refuse_to_take_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
-    for url in urls(names).filter(|url| has_password(url)) {
-        match is_a_lock(url, nodes) {
+    for url in urls_among(names).filter(|url| has_password(url)) {
+        match lock_exists(url, nodes) {
             Ok(true) => {}
-            Ok(false) => return Err(refusal(url, "there is no such lock")),
-            Err(fault) => return Err(refusal(url, &format!("no such lock could be found ({fault})"))),
+            Ok(false) => return Err(url_as_name_error(url, "there is no such lock")),
+            Err(fault) => {
+                return Err(url_as_name_error(url, &format!("no such lock could be found ({fault})")));
+            }
         }
     }
-    if let Some(url) = urls(names).find(|url| !has_password(url) && std::io::stderr().is_terminal()) {
-        warn(url);
+    if let Some(url) = urls_among(names).find(|url| !has_password(url) && std::io::stderr().is_terminal()) {
+        warn_that_url_is_a_name(url);
     }
     Ok(())
 }
 
-fn is_a_lock(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
+fn lock_exists(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
     let side_keys = [SideKey::Fence, SideKey::Last, SideKey::Runs, SideKey::Tick];
     let found = inspect(nodes, &Key::scratch(name.to_vec()), &side_keys, BootTime::NEVER, &mut Never)?;
     Ok(found.occupancy.occupant != Occupant::Nobody
@@ -90,12 +83,12 @@ fn is_a_lock(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
         || found.tick.is_some())
 }
 
-fn refusal(url: &[u8], why: &str) -> UserError {
-    usage(format!("{}, and {why}", misread(url))).hint(URL_NEEDS_OPTION)
+fn url_as_name_error(url: &[u8], why: &str) -> UserError {
+    usage(format!("{}, and {why}", url_as_name_message(url))).hint(URL_NEEDS_OPTION)
 }
 
-/// `redis://*` is a pattern for locks that are named after servers, but a password may contain a `*` too.
-fn urls(names: &[OsString]) -> impl Iterator<Item = &[u8]> {
+/// The names that are Redis URLs, and not patterns. `redis://*` is a pattern for locks that are named after servers, but a password may contain a `*` too.
+fn urls_among(names: &[OsString]) -> impl Iterator<Item = &[u8]> {
     let is_pattern = |name: &[u8]| without_password(name).contains(&b'*');
     names.iter().map(|name| name.as_bytes()).filter(move |name| is_redis_url(name) && !is_pattern(name))
 }
@@ -104,10 +97,10 @@ fn has_password(url: &[u8]) -> bool {
     without_password(url) != url
 }
 
-fn warn(url: &[u8]) {
-    say(&format!("{}\n{}", misread(url), hint(URL_NEEDS_OPTION)));
+fn warn_that_url_is_a_name(url: &[u8]) {
+    say(&format!("{}\n{}", url_as_name_message(url), hint(URL_NEEDS_OPTION)));
 }
 
-fn misread(url: &[u8]) -> String {
+fn url_as_name_message(url: &[u8]) -> String {
     format!("{} is read as the name of a lock, not as the address of Redis", quote(url))
 }

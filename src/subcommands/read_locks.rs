@@ -11,7 +11,7 @@ use crate::protocol::{KeyState, Reading, RunsToRead};
 pub(super) const HOLDER_ONLY: Reading<'static> = Reading { side_keys: &[], runs: RunsToRead::Newest };
 
 /// A key, with its state or with the reason why that is unknown.
-pub(super) struct ReadLock {
+pub(super) struct LockReadResult {
     pub(super) key: Key,
     pub(super) state: Result<KeyState, Fault>,
 }
@@ -23,18 +23,18 @@ pub(super) fn read_locks(
     reading: Reading<'_>,
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
-) -> Result<Vec<ReadLock>, Fault> {
+) -> Result<Vec<LockReadResult>, Fault> {
     let mut locks = Vec::with_capacity(keys.len());
     for batch in keys.chunks(BATCH) {
         let states = read_each(nodes, batch, reading, limit, interrupt)?;
-        locks.extend(batch.iter().cloned().zip(states).map(|(key, state)| ReadLock { key, state }));
+        locks.extend(batch.iter().cloned().zip(states).map(|(key, state)| LockReadResult { key, state }));
     }
     Ok(locks)
 }
 
-impl ReadLock {
+impl LockReadResult {
     /// The state, or a fault for a message that would not name the lock otherwise.
-    pub(super) fn required(self) -> Result<KeyState, Fault> {
+    pub(super) fn into_state(self) -> Result<KeyState, Fault> {
         self.state.map_err(|fault| match fault.kind {
             FaultKind::Tie => Fault { text: format!("lock {}: {}", self.key, fault.text), ..fault },
             _ => fault,

@@ -1,6 +1,6 @@
 //! How subcommands reach Redis: their nodes, their retries, and how a signal or a fault ends them.
 
-use super::read_locks::{ReadLock, read_locks};
+use super::read_locks::{LockReadResult, read_locks};
 use crate::child::inherited::was_ignored;
 use crate::cli::ServerArgs;
 use crate::client::{Fault, FaultKind, Interrupt, Nodes};
@@ -19,7 +19,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 /// How long to retry while Redis is unreachable. Unlike a run's lock, what these subcommands leave may stay for hours.
-pub(super) const RETRY_FOR: Duration = Duration::from_secs(10);
+pub(super) const OUTAGE_RETRY_TIME: Duration = Duration::from_secs(10);
 
 pub(super) struct RedisAccess<'a> {
     pub(super) nodes: Nodes,
@@ -68,7 +68,7 @@ impl RedisAccess<'_> {
         self.retrying(until, |nodes, signals| {
             read_locks(nodes, keys, reading, BootTime::NEVER, signals)?
                 .into_iter()
-                .map(ReadLock::required)
+                .map(LockReadResult::into_state)
                 .collect()
         })
     }
@@ -86,10 +86,10 @@ pub(super) fn connect(nodes: &mut Nodes, interrupt: &mut dyn Interrupt) -> Resul
     Ok(nodes.merge_clusters(interrupt)?)
 }
 
-/// Fails if a node has missed a request that all must get. `result` says what that may lead to.
-pub(super) fn missed_by(nodes: Vec<(usize, Fault)>, result: &str) -> Result<(), Fault> {
+/// Fails if a node has missed a request that all must get. `consequence` says what that may lead to.
+pub(super) fn fail_if_nodes_missed(nodes: Vec<(usize, Fault)>, consequence: &str) -> Result<(), Fault> {
     let faults: Vec<_> = nodes.into_iter().map(|(_, fault)| fault).collect();
-    let mut fault = Fault::joined(result, &faults);
+    let mut fault = Fault::joined(consequence, &faults);
     fault.hint.get_or_insert_with(|| "run this again once it answers".to_owned());
     if faults.is_empty() { Ok(()) } else { Err(fault) }
 }

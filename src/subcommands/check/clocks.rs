@@ -1,6 +1,6 @@
 //! Compares the clocks of several independent servers. Fencing tokens follow the clock of the server that issues them.
 
-use super::cycle::ask;
+use super::cycle::ask_node;
 use super::{CheckReport, Grade};
 use crate::client::{Nodes, TIME};
 use crate::clock::BootTime;
@@ -8,29 +8,35 @@ use crate::duration::show;
 use std::time::Duration;
 
 /// Synchronised clocks are much closer than this, and a server takes longer to lose its data and come back.
-const MOST_APART: Duration = Duration::from_secs(1);
+const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(1);
 
 /// Warns if the clocks of the nodes at these `indexes` differ by more than the round trips can explain.
-pub(super) fn compare(nodes: &mut Nodes, indexes: &[usize], report: &mut CheckReport) {
+pub(super) fn compare_server_clocks(nodes: &mut Nodes, indexes: &[usize], report: &mut CheckReport) {
     let began = BootTime::now();
     // For each node, the earliest and the latest time that its clock can have shown when we began.
     let mut readings = Vec::new();
     for &index in indexes {
         let asked = BootTime::now().after(began);
-        let Ok(time) = ask(nodes, index, TIME) else { continue };
+        let Ok(time) = ask_node(nodes, index, TIME) else { continue };
         readings.push((index, time.saturating_sub(BootTime::now().after(began)), time.saturating_sub(asked)));
     }
     let ahead = readings.iter().map(|(index, earliest, _)| (*earliest, *index)).max();
     let behind = readings.iter().map(|(index, _, latest)| (*latest, *index)).min();
     let (Some((earliest, ahead)), Some((latest, behind))) = (ahead, behind) else { return };
     let apart = earliest.saturating_sub(latest);
-    if apart > MOST_APART {
-        let (ahead, behind) = (nodes.address(ahead), nodes.address(behind));
+    if apart > MAX_CLOCK_DIFFERENCE {
+        let ahead = nodes.address(ahead);
+        let behind = nodes.address(behind);
         let text = format!(
             "the clock of {ahead} is {} ahead of {behind}: after a server has lost its data, a fencing token may be \
              smaller than an earlier one",
             show(apart)
         );
-        report.say(Grade::Warn, "clock", text, "synchronise the servers' clocks, for example with NTP");
+        report.add_finding(
+            Grade::Warn,
+            "clock",
+            text,
+            "synchronise the servers' clocks, for example with NTP",
+        );
     }
 }

@@ -1,7 +1,6 @@
-//! What a lock can work without, but other features cannot: that commands outside a script see it, and that its holder is
-//! notified of a change.
+//! Checks two things that locking itself does not need, but other features do: that commands outside a script see a held lock, and that its holder is notified of a change.
 
-use super::cycle::{TTL, ask, trial_key};
+use super::cycle::{TRIAL_TTL, ask_node, trial_key};
 use super::{CheckReport, Grade};
 use crate::client::{Fault, Never, Nodes, sleep_until_readable};
 use crate::clock::BootTime;
@@ -11,33 +10,40 @@ use crate::stored::{Holder, OuterRuns};
 use std::time::{Duration, SystemTime};
 
 /// Redis sends a notification together with its reply to the change, so this only allows for a slow network.
-const NOTIFIED_WITHIN: Duration = Duration::from_secs(2);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 enum Notification {
-    Came,
+    Received,
     /// The server or the ACL does not allow the subscription.
     Refused,
     Missing,
 }
 
 /// Reports only what is wrong with the node at `index`.
-pub(super) fn judge(nodes: &mut Nodes, index: usize, key: &Key, report: &mut CheckReport) {
-    const WITHOUT: &str = "a job notices stop or a lost lock only at its next renewal";
-    const SHORTER_TTL: &str = "keep --ttl short for jobs that must end soon";
+pub(super) fn check_held_lock(nodes: &mut Nodes, index: usize, key: &Key, report: &mut CheckReport) {
+    const CONSEQUENCE: &str = "a job notices stop or a lost lock only at its next renewal";
+    const SHORTER_TTL_HINT: &str = "keep --ttl short for jobs that must end soon";
     match try_notification(nodes, index, &trial_key(key), report) {
-        Ok(Notification::Came) => {}
+        Ok(Notification::Received) => {}
         Ok(Notification::Refused) => {
-            let hint =
-                format!("grant this user +client|tracking if the server has it; otherwise {SHORTER_TTL}");
-            report.say(Grade::CannotTell, "stop", format!("CLIENT TRACKING is refused: {WITHOUT}"), &hint);
+            let hint = format!(
+                "grant this user +client|tracking if the server has it; otherwise {SHORTER_TTL_HINT}"
+            );
+            report.add_finding(
+                Grade::CannotTell,
+                "stop",
+                format!("CLIENT TRACKING is refused: {CONSEQUENCE}"),
+                &hint,
+            );
         }
         Ok(Notification::Missing) => {
-            let text = format!("CLIENT TRACKING is accepted, but no notification came: {WITHOUT}");
-            report.say(Grade::CannotTell, "stop", text, SHORTER_TTL);
+            let text = format!("CLIENT TRACKING is accepted, but no notification came: {CONSEQUENCE}");
+            report.add_finding(Grade::CannotTell, "stop", text, SHORTER_TTL_HINT);
         }
         Err(fault) => {
-            let text = format!("notifications could not be tested ({}): without them, {WITHOUT}", fault.text);
-            report.say(Grade::CannotTell, "stop", text, "");
+            let text =
+                format!("notifications could not be tested ({}): without them, {CONSEQUENCE}", fault.text);
+            report.add_finding(Grade::CannotTell, "stop", text, "");
         }
     }
 }
@@ -51,31 +57,34 @@ fn try_notification(
 ) -> Result<Notification, Fault> {
     let value =
         Holder::new("check", "redlock-run", std::process::id(), "check", None).new_attempt(SystemTime::now());
-    let (token, mode, outer_runs) = (value.token(), &LockMode::Exclusive, &OuterRuns::default());
+    let token = value.token();
+    let mode = &LockMode::Exclusive;
+    let outer_runs = &OuterRuns::default();
     let acquire = Acquire {
         key,
         mode,
         token,
         value: Some(value),
-        ttl: TTL,
+        ttl: TRIAL_TTL,
         outer_runs: outer_runs.clone(),
         condition: None,
         age: Duration::ZERO,
         turn: Turn::New,
         seen_fence: None,
     };
-    ask(nodes, index, acquire)?;
-    look_outside_scripts(nodes, index, key, report);
+    ask_node(nodes, index, acquire)?;
+    check_visible_outside_scripts(nodes, index, key, report);
     let mut holder = nodes.duplicate();
     holder.listen();
-    let renewed = ask(&mut holder, index, Extend { key, mode, token, ttl: TTL, outer_runs, rejoins: &[] });
-    ask(nodes, index, erase(key))?;
+    let renewed =
+        ask_node(&mut holder, index, Extend { key, mode, token, ttl: TRIAL_TTL, outer_runs, rejoins: &[] });
+    ask_node(nodes, index, erase(key))?;
     renewed?;
-    let until = BootTime::now() + NOTIFIED_WITHIN;
+    let until = BootTime::now() + NOTIFICATION_TIMEOUT;
     loop {
         let subscriptions = holder.subscriptions();
         if subscriptions.was_notified {
-            return Ok(Notification::Came);
+            return Ok(Notification::Received);
         } else if subscriptions.sockets.is_empty() {
             return Ok(Notification::Refused);
         } else if sleep_until_readable(&subscriptions.sockets, until, &mut Never) != Ok(true) {
@@ -84,14 +93,14 @@ fn try_notification(
     }
 }
 
-/// Some servers run scripts in database 0 whatever `SELECT` says.
-fn look_outside_scripts(nodes: &mut Nodes, index: usize, key: &Key, report: &mut CheckReport) {
-    if ask(nodes, index, HeldFor(key)).is_ok_and(|time| time.is_zero()) {
+/// Warns if a plain command does not find the held lock. Some servers run scripts in database 0 whatever `SELECT` says.
+fn check_visible_outside_scripts(nodes: &mut Nodes, index: usize, key: &Key, report: &mut CheckReport) {
+    if ask_node(nodes, index, HeldFor(key)).is_ok_and(|time| time.is_zero()) {
         let text = "a lock that a script has stored is not found outside of scripts: status, its alert and patterns will miss locks";
         let hint = match nodes.address(index).database {
             0 => "use an address at which all commands reach the same server",
             _ => "use database 0, because this server seems to run all scripts there",
         };
-        report.say(Grade::Warn, "database", text, hint);
+        report.add_finding(Grade::Warn, "database", text, hint);
     }
 }

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// Where cron looks unless its crontab sets PATH.
-const OF_CRON: [&str; 2] = ["/usr/bin", "/bin"];
+const CRON_DEFAULT_PATH: [&str; 2] = ["/usr/bin", "/bin"];
 
-/// In bytes. Another program of our name may print without an end.
-const LONGEST_VERSION: u64 = 1024;
+/// The output is limited because another program of our name may print without an end.
+const MAX_VERSION_OUTPUT_BYTES: u64 = 1024;
 
 /// Reports every other version in PATH, and which one cron would run.
-pub(super) fn look_for_others(report: &mut CheckReport) {
+pub(super) fn check_for_other_versions(report: &mut CheckReport) {
     let Some(ours) = std::env::current_exe().ok().and_then(|path| path.canonicalize().ok()) else { return };
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(OF_CRON.map(PathBuf::from));
+    let folders = std::env::split_paths(&path).chain(CRON_DEFAULT_PATH.map(PathBuf::from));
     let mut seen = vec![ours.clone()];
     for program in folders.filter(|folder| folder.is_absolute()).map(|folder| folder.join("redlock-run")) {
         let Ok(file) = program.canonicalize() else { continue };
@@ -24,17 +24,20 @@ pub(super) fn look_for_others(report: &mut CheckReport) {
             continue;
         }
         seen.push(file);
-        let (Some(theirs), Some(version)) = (version(&program), version(&ours)) else { continue };
+        let (Some(theirs), Some(version)) = (query_version(&program), query_version(&ours)) else { continue };
         if theirs != version {
             let program = escape(program.as_os_str().as_encoded_bytes());
             let text = format!("{program} is version {theirs}, and this is {version}");
-            report.say(Grade::Warn, "program", text, &what_cron_finds());
+            report.add_finding(Grade::Warn, "program", text, &cron_version_hint());
         }
     }
 }
 
-fn what_cron_finds() -> String {
-    let found = OF_CRON.iter().map(|folder| Path::new(folder).join("redlock-run")).find(|path| path.exists());
+fn cron_version_hint() -> String {
+    let found = CRON_DEFAULT_PATH
+        .iter()
+        .map(|folder| Path::new(folder).join("redlock-run"))
+        .find(|path| path.exists());
     found.map_or_else(
         || {
             "neither version is in cron's PATH (/usr/bin:/bin): use the full path in the crontab, and remove one version"
@@ -45,13 +48,13 @@ fn what_cron_finds() -> String {
 }
 
 /// Returns the version that `program --version` prints. Runs it under timeout(1), in case it hangs.
-fn version(program: &Path) -> Option<String> {
+fn query_version(program: &Path) -> Option<String> {
     let mut command = Command::new("timeout");
     command.args(["-s", "KILL", "2"]).arg(program).arg("--version").stdin(Stdio::null());
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
     let mut output = Vec::new();
     if let Some(stdout) = child.stdout.take() {
-        let _ = stdout.take(LONGEST_VERSION).read_to_end(&mut output);
+        let _ = stdout.take(MAX_VERSION_OUTPUT_BYTES).read_to_end(&mut output);
     }
     let _ = child.wait();
     let text = String::from_utf8_lossy(&output);

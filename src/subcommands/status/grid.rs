@@ -1,30 +1,30 @@
 //! Fits a table to the terminal. If the terminal is too narrow, long names are shortened and whole columns are left
 //! out.
 
-use super::screen::{Cell, Screen, Tone, cut, cut_in_the_middle};
+use super::screen::{Cell, Screen, Tone, truncate_end, truncate_middle};
 use unicode_width::UnicodeWidthStr;
 
-const GAP: usize = 2;
+const COLUMN_GAP: usize = 2;
 
 /// How many layouts a table has, from the widest to the narrowest. Each layout is called a step.
-const STEPS: usize = 6;
+const LAYOUT_STEPS: usize = 6;
 
-/// As a minimum width in [`Column::least`]: the column keeps its full width at this step.
-pub(super) const WHOLE: usize = usize::MAX;
+/// As a minimum width in [`Column::min_widths`]: the column keeps its full width at this step.
+pub(super) const FULL_WIDTH: usize = usize::MAX;
 
-/// As a minimum width in [`Column::least`]: the column is left out at this step.
-pub(super) const GONE: usize = 0;
+/// As a minimum width in [`Column::min_widths`]: the column is left out at this step.
+pub(super) const HIDDEN: usize = 0;
 
 pub(super) struct Column {
     pub(super) heading: &'static str,
     /// The column's minimum width at each step. The table uses the first step that fits the terminal, and gives the
     /// remaining room to the columns that were cut.
-    pub(super) least: [usize; STEPS],
+    pub(super) min_widths: [usize; LAYOUT_STEPS],
     /// The column contains names, which are shortened in the middle instead of at the end.
     pub(super) has_names: bool,
 }
 
-/// The widest text that each column has had. `--watch` keeps it, so that its columns do not jump to and fro.
+/// The widest text that each column has had. `--watch` keeps the grid, so that its columns do not jump to and fro.
 #[derive(Default)]
 pub(super) struct Grid {
     widest: Vec<usize>,
@@ -53,30 +53,34 @@ impl Grid {
                 *widest = (*widest).max(columns[at].heading.len()).max(width.unwrap_or_default());
             }
         }
-        let widths = self.widths(columns, screen.width);
+        let widths = self.fit_column_widths(columns, screen.width);
         let line = |row: &[Cell; N]| {
             let mut line = String::new();
-            for ((cell, column), width) in row.iter().zip(columns).zip(widths).filter(|it| it.1 != GONE) {
+            for ((cell, column), width) in
+                row.iter().zip(columns).zip(widths).filter(|(_, width)| *width != HIDDEN)
+            {
                 let text = if cell.text.is_empty() { "-" } else { &cell.text };
-                let text = if column.has_names { cut_in_the_middle(text, width) } else { cut(text, width) };
+                let text =
+                    if column.has_names { truncate_middle(text, width) } else { truncate_end(text, width) };
                 line += &screen.paint(cell.tone, &text);
-                line += &" ".repeat(width.saturating_sub(text.width()) + GAP);
+                line += &" ".repeat(width.saturating_sub(text.width()) + COLUMN_GAP);
             }
             line.trim_end().to_owned() + "\n"
         };
-        let headings = line(&columns.each_ref().map(|column| Tone::Heading.of(column.heading)));
+        let headings = line(&columns.each_ref().map(|column| Tone::Heading.cell(column.heading)));
         let is_new = std::mem::replace(&mut self.headings, headings.clone()) != headings;
         String::from_iter(is_new.then_some(headings)) + &rows.iter().map(line).collect::<String>()
     }
 
-    fn widths<const N: usize>(&self, columns: &[Column; N], room: usize) -> [usize; N] {
-        let at_step = |step: usize| std::array::from_fn(|at| self.widest[at].min(columns[at].least[step]));
+    fn fit_column_widths<const N: usize>(&self, columns: &[Column; N], room: usize) -> [usize; N] {
+        let at_step =
+            |step: usize| std::array::from_fn(|at| self.widest[at].min(columns[at].min_widths[step]));
         let total = |widths: &[usize; N]| {
-            let shown = widths.iter().filter(|width| **width != GONE);
-            shown.map(|width| width + GAP).sum::<usize>().saturating_sub(GAP)
+            let shown = widths.iter().filter(|width| **width != HIDDEN);
+            shown.map(|width| width + COLUMN_GAP).sum::<usize>().saturating_sub(COLUMN_GAP)
         };
-        let fitting = (0..STEPS).map(at_step).find(|widths| total(widths) <= room);
-        let mut widths = fitting.unwrap_or_else(|| at_step(STEPS - 1));
+        let fitting = (0..LAYOUT_STEPS).map(at_step).find(|widths| total(widths) <= room);
+        let mut widths = fitting.unwrap_or_else(|| at_step(LAYOUT_STEPS - 1));
         while total(&widths) > room
             && let Some(widest) = widths.iter_mut().max()
         {
@@ -93,12 +97,16 @@ impl Grid {
 
 #[cfg(test)]
 mod tests {
-    use super::{Column, GONE, Grid, Screen, WHOLE};
+    use super::{Column, FULL_WIDTH, Grid, HIDDEN, Screen};
 
     const COLUMNS: [Column; 3] = [
-        Column { heading: "LOCK", least: [8, 8, 8, 8, 8, 5], has_names: true },
-        Column { heading: "TOOK", least: [WHOLE, GONE, GONE, GONE, GONE, GONE], has_names: false },
-        Column { heading: "STATE", least: [WHOLE; 6], has_names: false },
+        Column { heading: "LOCK", min_widths: [8, 8, 8, 8, 8, 5], has_names: true },
+        Column {
+            heading: "TOOK",
+            min_widths: [FULL_WIDTH, HIDDEN, HIDDEN, HIDDEN, HIDDEN, HIDDEN],
+            has_names: false,
+        },
+        Column { heading: "STATE", min_widths: [FULL_WIDTH; 6], has_names: false },
     ];
 
     fn draw(grid: &mut Grid, width: usize, row: [&str; 3]) -> String {

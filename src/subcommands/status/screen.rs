@@ -31,20 +31,20 @@ pub(super) struct Cell {
 }
 
 impl Tone {
-    pub(super) fn of(self, text: impl Into<String>) -> Cell {
+    pub(super) fn cell(self, text: impl Into<String>) -> Cell {
         Cell { text: text.into(), tone: self }
     }
 }
 
 impl From<String> for Cell {
     fn from(text: String) -> Self {
-        Tone::Plain.of(text)
+        Tone::Plain.cell(text)
     }
 }
 
 impl Screen {
-    /// `None` if standard output is no terminal. One that does not tell its size has no limits.
-    pub(super) fn find() -> Option<Self> {
+    /// `None` if standard output is no terminal. A terminal that does not report its size is taken to be unlimited.
+    pub(super) fn detect() -> Option<Self> {
         std::io::stdout().is_terminal().then(|| {
             let size = terminal_size::terminal_size_of(std::io::stdout());
             let (width, height) =
@@ -67,40 +67,40 @@ impl Screen {
 }
 
 /// Cuts the end off a text that is wider than `width`.
-pub(super) fn cut(text: &str, width: usize) -> String {
+pub(super) fn truncate_end(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
-    format!("{}…", head(text, width.saturating_sub(1)))
+    format!("{}…", prefix_within_width(text, width.saturating_sub(1)))
 }
 
 /// Cuts the middle out: names of locks and hosts often differ only at one end.
-pub(super) fn cut_in_the_middle(text: &str, width: usize) -> String {
+pub(super) fn truncate_middle(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
-    let before = head(text, width / 2);
+    let before = prefix_within_width(text, width / 2);
     let room = width.saturating_sub(before.width() + 1);
     let tails = text.char_indices().rev().map(|(at, _)| &text[at..]);
     format!("{before}…{}", tails.take_while(|tail| tail.width() <= room).last().unwrap_or_default())
 }
 
-fn head(text: &str, width: usize) -> &str {
+fn prefix_within_width(text: &str, width: usize) -> &str {
     let heads = text.char_indices().map(|(at, _)| &text[..at]);
     heads.take_while(|head| head.width() <= width).last().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{cut, cut_in_the_middle};
+    use super::{truncate_end, truncate_middle};
 
     #[test]
     fn width_counts_cells() {
-        assert_eq!(cut("nightly", 7), "nightly");
-        assert_eq!(cut("nightly", 6), "night…");
-        assert_eq!(cut("夜間バックアップ", 6), "夜間…");
-        assert_eq!(cut("e\u{301}e\u{301}e\u{301}", 3), "e\u{301}e\u{301}e\u{301}");
-        assert_eq!(cut_in_the_middle("prod-eu-backup", 9), "prod…ckup");
-        assert_eq!(cut_in_the_middle("夜間バックアップ", 9), "夜間…ップ");
+        assert_eq!(truncate_end("nightly", 7), "nightly");
+        assert_eq!(truncate_end("nightly", 6), "night…");
+        assert_eq!(truncate_end("夜間バックアップ", 6), "夜間…");
+        assert_eq!(truncate_end("e\u{301}e\u{301}e\u{301}", 3), "e\u{301}e\u{301}e\u{301}");
+        assert_eq!(truncate_middle("prod-eu-backup", 9), "prod…ckup");
+        assert_eq!(truncate_middle("夜間バックアップ", 9), "夜間…ップ");
     }
 }
