@@ -15,25 +15,25 @@ use std::time::SystemTime;
 pub const HOST_ZONE: &str = "/etc/localtime";
 
 /// Where systems keep their zone data. `TZDIR` is searched first.
-const ZONE_FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
+const ZONE_DATA_FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
 
-/// In bytes. The largest files of tzdata have 4 KiB.
-const LONGEST_ZONE_FILE: u64 = 1024 * 1024;
+/// The largest files of tzdata have 4 KiB, so this limit is generous.
+const MAX_ZONE_FILE_BYTES: u64 = 1024 * 1024;
 
-/// A time outside of the calendar, which has the years −9999 to 9999, becomes its nearest end.
-fn timestamp(time: SystemTime) -> Timestamp {
+/// Converts `time`. A time outside of the calendar, which has the years −9999 to 9999, becomes the calendar's nearest end.
+fn clamped_timestamp(time: SystemTime) -> Timestamp {
     let nearest_end = if time < SystemTime::UNIX_EPOCH { Timestamp::MIN } else { Timestamp::MAX };
     Timestamp::try_from(time).unwrap_or(nearest_end)
 }
 
-/// RFC 3339 in whole seconds: `2027-01-08T02:00:00Z`.
+/// Formats `time` as RFC 3339 in whole seconds: `2027-01-08T02:00:00Z`.
 pub fn in_utc(time: SystemTime) -> String {
-    format!("{:.0}", timestamp(time))
+    format!("{:.0}", clamped_timestamp(time))
 }
 
-/// RFC 3339 in milliseconds: `2027-01-08T02:00:00.250Z`.
+/// Formats `time` as RFC 3339 in milliseconds: `2027-01-08T02:00:00.250Z`.
 pub fn in_utc_with_millis(time: SystemTime) -> String {
-    format!("{:.3}", timestamp(time))
+    format!("{:.3}", clamped_timestamp(time))
 }
 
 /// Reads RFC 3339.
@@ -41,13 +41,13 @@ pub fn parse(text: &str) -> Option<SystemTime> {
     text.parse::<Timestamp>().ok()?.try_into().ok()
 }
 
-/// The time in this host's zone, or in UTC if that cannot be found.
+/// The time in this host's zone, or in UTC if the zone cannot be found.
 pub fn local(time: SystemTime) -> ZonedDateTime {
     static ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
         let name = std::env::var_os("TZ").unwrap_or_else(|| HOST_ZONE.into());
         zone_named(&name.to_string_lossy()).map_or(TimeZone::UTC, |zone| zone.time_zone)
     });
-    timestamp(time).to_zoned_datetime(ZONE.clone())
+    clamped_timestamp(time).to_zoned_datetime(ZONE.clone())
 }
 
 /// A time zone, and what another host needs to compute with it if that host has no zone data.
@@ -88,11 +88,11 @@ pub fn zone_named(value: &str) -> Option<Zone> {
         return Some(TimeZone::UTC.into());
     }
     let in_file = |file: &Path| Zone::from_file(name, &read_zone_file(file).ok()?);
-    let chosen = std::env::var_os("TZDIR").map(PathBuf::from);
-    let folders: Vec<_> = chosen.into_iter().chain(ZONE_FOLDERS.map(PathBuf::from)).collect();
+    let tzdir = std::env::var_os("TZDIR").map(PathBuf::from);
+    let folders: Vec<_> = tzdir.into_iter().chain(ZONE_DATA_FOLDERS.map(PathBuf::from)).collect();
     let search = |folder: &PathBuf| {
         // A path into the zone data of another system still names a zone.
-        let file = find_in_any_case(folder, name.rsplit("zoneinfo/").next()?)?;
+        let file = find_file_ignoring_case(folder, name.rsplit("zoneinfo/").next()?)?;
         Zone::from_file(file.strip_prefix(folder).ok()?.to_str()?, &read_zone_file(&file).ok()?)
     };
     in_file(&folders[0].join(name))
@@ -102,7 +102,7 @@ pub fn zone_named(value: &str) -> Option<Zone> {
 }
 
 /// Finds the file `Europe/Berlin` for `europe/berlin`.
-fn find_in_any_case(folder: &Path, name: &str) -> Option<PathBuf> {
+fn find_file_ignoring_case(folder: &Path, name: &str) -> Option<PathBuf> {
     name.split('/').try_fold(folder.to_owned(), |folder, part| {
         let mut entries = folder.read_dir().ok()?.flatten();
         entries.find(|entry| entry.file_name().eq_ignore_ascii_case(part)).map(|entry| entry.path())
@@ -111,15 +111,15 @@ fn find_in_any_case(folder: &Path, name: &str) -> Option<PathBuf> {
 
 /// Reads a file with zone data. Refuses devices, pipes and large files, because they may never end.
 pub fn read_zone_file(path: &Path) -> io::Result<Vec<u8>> {
-    let wrong = || io::Error::other("not a time zone");
+    let not_a_zone = || io::Error::other("not a time zone");
     if !path.metadata()?.is_file() {
-        return Err(wrong());
+        return Err(not_a_zone());
     }
     let mut data = Vec::new();
     // Some regular files in /proc block their reader.
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
-    let length = file.take(LONGEST_ZONE_FILE).read_to_end(&mut data)?;
-    if length as u64 == LONGEST_ZONE_FILE { Err(wrong()) } else { Ok(data) }
+    let length = file.take(MAX_ZONE_FILE_BYTES).read_to_end(&mut data)?;
+    if length as u64 == MAX_ZONE_FILE_BYTES { Err(not_a_zone()) } else { Ok(data) }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! put their lines into a bounded queue, and a thread of its own opens the file and writes them.
 //!
 //! No thread may exist when a process forks, so lines wait in the queue until [`start_writing`] is called. The guard is
-//! forked before that. It never has the file, and what it logs is not written.
+//! forked before that call. So the guard never has the file, and what it logs is not written.
 
 use crate::calendar::in_utc_with_millis;
 use crate::escape::quote;
@@ -25,7 +25,7 @@ use std::time::{Duration, SystemTime};
 
 pub const VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
 
-/// Further lines are dropped. The queue fills up only if the file is much slower than Redis.
+/// How many lines the queue holds; further lines are dropped. The queue fills up only if the file is much slower than Redis.
 const QUEUE_LENGTH: usize = 1024;
 
 /// How long one line may wait for room in a pipe.
@@ -37,17 +37,17 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 static LOG: OnceLock<DebugLog> = OnceLock::new();
 
 struct DebugLog {
-    /// Absolute, because the process of `acquire --keep-alive` leaves its working directory.
+    /// The log file. The path is absolute, because the process of `acquire --keep-alive` leaves its working directory.
     path: PathBuf,
     queue: SyncSender<Entry>,
     /// The other end of the queue, which the writing thread keeps locked.
     entries: Mutex<Receiver<Entry>>,
-    has_warned: AtomicBool,
+    has_warned_of_failure: AtomicBool,
 }
 
 enum Entry {
     Line(String),
-    /// Is answered once all earlier lines are written.
+    /// A request that the writing thread answers once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
@@ -65,20 +65,20 @@ pub fn init() {
         path: std::path::absolute(&path).unwrap_or_else(|_| path.into()),
         queue,
         entries: Mutex::new(entries),
-        has_warned: AtomicBool::new(false),
+        has_warned_of_failure: AtomicBool::new(false),
     });
     if log::set_logger(log).is_ok() {
         log::set_max_level(LevelFilter::Debug);
     }
 }
 
-/// Starts the thread that writes the log, unless it runs. The process must not fork afterwards.
+/// Starts the thread that writes the log, unless that thread is already running. The process must not fork afterwards.
 pub fn start_writing() {
     static STARTED: Once = Once::new();
     let Some(log) = LOG.get() else { return };
     STARTED.call_once(|| {
-        if let Err(error) = spawn_quiet("debug log", || log.write_for_ever()) {
-            log.warn(&error);
+        if let Err(error) = spawn_quiet("debug log", || log.write_entries_for_ever()) {
+            log.warn_once(&error);
         }
     });
 }
@@ -105,7 +105,7 @@ pub fn flush() {
 }
 
 impl Log for DebugLog {
-    /// The messages of other crates might show secrets.
+    /// Accepts only this crate's messages, because those of other crates might show secrets.
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with(env!("CARGO_CRATE_NAME"))
     }
@@ -122,18 +122,18 @@ impl Log for DebugLog {
         start_writing();
         let (done, is_done) = sync_channel(1);
         if self.queue.try_send(Entry::Flush(done)).is_err() || is_done.recv_timeout(FLUSH_TIMEOUT).is_err() {
-            self.warn(&ErrorKind::TimedOut.into());
+            self.warn_once(&ErrorKind::TimedOut.into());
         }
     }
 }
 
 impl DebugLog {
-    fn write_for_ever(&self) {
-        let destination = Destination::open(&self.path).inspect_err(|error| self.warn(error)).ok();
+    fn write_entries_for_ever(&self) {
+        let destination = Destination::open(&self.path).inspect_err(|error| self.warn_once(error)).ok();
         let Ok(entries) = self.entries.lock() else { return };
         for entry in entries.iter() {
             if let Some(Err(error)) = destination.as_ref().map(|destination| destination.write(&entry)) {
-                self.warn(&error);
+                self.warn_once(&error);
             }
             if let Entry::Flush(done) = entry {
                 let _ = done.try_send(());
@@ -141,11 +141,11 @@ impl DebugLog {
         }
     }
 
-    fn warn(&self, error: &io::Error) {
-        if !self.has_warned.swap(true, Ordering::Relaxed) {
+    fn warn_once(&self, error: &io::Error) {
+        if !self.has_warned_of_failure.swap(true, Ordering::Relaxed) {
             let path = quote(self.path.as_os_str().as_bytes());
-            let is_unread = error.raw_os_error() == Some(libc::ENXIO);
-            let why = if is_unread { "nobody reads it".to_owned() } else { reason(error) };
+            let has_no_reader = error.raw_os_error() == Some(libc::ENXIO);
+            let why = if has_no_reader { "nobody reads it".to_owned() } else { reason(error) };
             say(&format!("cannot write the debug log {path}: {why}; correct or unset {VARIABLE}"));
         }
     }

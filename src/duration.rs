@@ -4,8 +4,8 @@
 
 use std::time::{Duration, SystemTime};
 
-/// The maximum, in seconds: a thousand years, small enough to rule out overflows.
-const LONGEST: f64 = 1000.0 * 365.25 * 86_400.0;
+/// The longest duration that is accepted: a thousand years, small enough to rule out overflows.
+const MAX_SECONDS: f64 = 1000.0 * 365.25 * 86_400.0;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
@@ -31,8 +31,8 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     if rest.starts_with(['-', '+']) {
         return Err(DurationError::Signed);
     }
-    if let Some(number) = number(rest) {
-        return seconds(number);
+    if let Some(number) = parse_decimal(rest) {
+        return duration_from_seconds(number);
     }
     let mut total = 0.0;
     if rest.is_empty() {
@@ -40,22 +40,22 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     }
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let value = number(&rest[..digits]).ok_or(DurationError::NoNumber)?;
+        let value = parse_decimal(&rest[..digits]).ok_or(DurationError::NoNumber)?;
         rest = &rest[digits..];
         let letters = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        total += value * unit(&rest[..letters])?;
+        total += value * seconds_per_unit(&rest[..letters])?;
         rest = &rest[letters..];
     }
-    seconds(total)
+    duration_from_seconds(total)
 }
 
 /// Accepts digits with at most one point, but not the other forms of an `f64` (`inf`, `1e3`, `NaN`).
-fn number(text: &str) -> Option<f64> {
+fn parse_decimal(text: &str) -> Option<f64> {
     let plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     text.parse().ok().filter(|_| plain)
 }
 
-fn unit(text: &str) -> Result<f64, DurationError> {
+fn seconds_per_unit(text: &str) -> Result<f64, DurationError> {
     match text.trim() {
         "ms" => Ok(0.001),
         "s" | "sec" | "secs" | "second" | "seconds" => Ok(1.0),
@@ -67,8 +67,8 @@ fn unit(text: &str) -> Result<f64, DurationError> {
     }
 }
 
-fn seconds(total: f64) -> Result<Duration, DurationError> {
-    Duration::try_from_secs_f64(total).ok().filter(|_| total <= LONGEST).ok_or(DurationError::TooLong)
+fn duration_from_seconds(total: f64) -> Result<Duration, DurationError> {
+    Duration::try_from_secs_f64(total).ok().filter(|_| total <= MAX_SECONDS).ok_or(DurationError::TooLong)
 }
 
 /// Formats a duration in its two largest units (`5m12s`, `2d3h`); with one decimal below ten seconds, and in
@@ -80,13 +80,13 @@ pub fn show(duration: Duration) -> String {
         0 => format!("{ms}ms"),
         1..=9 if ms % 1000 >= 100 => format!("{}.{}s", s, ms % 1000 / 100),
         1..=59 => format!("{s}s"),
-        60..=3599 => pair(s / 60, "m", s % 60, "s"),
-        3600..=86_399 => pair(s / 3600, "h", s % 3600 / 60, "m"),
-        _ => pair(s / 86_400, "d", s % 86_400 / 3600, "h"),
+        60..=3599 => format_two_units(s / 60, "m", s % 60, "s"),
+        3600..=86_399 => format_two_units(s / 3600, "h", s % 3600 / 60, "m"),
+        _ => format_two_units(s / 86_400, "d", s % 86_400 / 3600, "h"),
     }
 }
 
-fn pair(large: u64, large_unit: &str, small: u64, small_unit: &str) -> String {
+fn format_two_units(large: u64, large_unit: &str, small: u64, small_unit: &str) -> String {
     if small == 0 {
         format!("{large}{large_unit}")
     } else {

@@ -7,7 +7,7 @@ compile_error!("redlock-run can be built for Linux only: it needs that kernel to
 #[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 extern "C" fn main(argc: i32, argv: *mut *mut std::ffi::c_char) -> i32 {
-    // SAFETY: the C library has passed them.
+    // SAFETY: the C library has passed `argc` and `argv`.
     unsafe { redlock_run::child::note_arguments(argc, argv) };
     redlock_run::main()
 }

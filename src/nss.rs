@@ -10,35 +10,36 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::process::{Command, Stdio};
 
 /// The timeout for getent, in seconds. A connection attempt may time out earlier; its retry then uses the result.
-const GETENT_LIMIT: &str = "5";
+const GETENT_TIMEOUT_SECONDS: &str = "5";
 
 /// The limit on getent's output.
-const GETENT_BYTES: u64 = 16 * 1024;
+const MAX_GETENT_OUTPUT_BYTES: u64 = 16 * 1024;
 
+/// Resolves `host`, with getent(1) if the C library finds no address.
 pub(crate) fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    use_what_is_built_in();
+    restrict_to_built_in_sources();
     let found = (host, port).to_socket_addrs().map(Iterator::collect);
     if found.as_ref().is_ok_and(|addresses: &Vec<_>| !addresses.is_empty()) {
         return found;
     }
-    let others = ask_getent(host);
+    let others = resolve_with_getent(host);
     if others.is_empty() { found } else { Ok(others.iter().map(|ip| (*ip, port).into()).collect()) }
 }
 
 /// Resolves `host` with `getent ahosts`. Returns no addresses if getent is not installed.
-fn ask_getent(host: &str) -> Vec<IpAddr> {
+fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
     if host.starts_with('-') {
         return Vec::new();
     }
     // Let timeout(1) kill getent. We cannot do so safely: the job's supervisor reaps all children, so the pid may
     // already have been reused.
     let mut command = Command::new("timeout");
-    command.args(["-s", "KILL", GETENT_LIMIT, "getent", "ahosts", host]);
+    command.args(["-s", "KILL", GETENT_TIMEOUT_SECONDS, "getent", "ahosts", host]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let Ok(mut getent) = command.spawn() else { return Vec::new() };
     let mut answer = Vec::new();
     if let Some(stdout) = getent.stdout.take() {
-        let _ = stdout.take(GETENT_BYTES).read_to_end(&mut answer);
+        let _ = stdout.take(MAX_GETENT_OUTPUT_BYTES).read_to_end(&mut answer);
     }
     let _ = getent.wait();
     // `127.0.0.1  STREAM web1`, then the same address for other kinds of sockets.
@@ -49,29 +50,30 @@ fn ask_getent(host: &str) -> Vec<IpAddr> {
     addresses
 }
 
+/// Looks up the name of the user `uid`.
 pub(crate) fn user(uid: nix::unistd::Uid) -> Option<String> {
-    use_what_is_built_in();
+    restrict_to_built_in_sources();
     nix::unistd::User::from_uid(uid).ok().flatten().map(|user| user.name)
 }
 
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-fn use_what_is_built_in() {
+fn restrict_to_built_in_sources() {
     use std::ffi::{CStr, c_char, c_int};
     use std::sync::Once;
     unsafe extern "C" {
         fn __nss_configure_lookup(database: *const c_char, service_line: *const c_char) -> c_int;
     }
-    const RULES: [(&CStr, &CStr); 2] = [(c"hosts", c"files dns"), (c"passwd", c"files")];
+    const BUILT_IN_SOURCES: [(&CStr, &CStr); 2] = [(c"hosts", c"files dns"), (c"passwd", c"files")];
     // Done on first use, because it reads a file and most runs need no lookup.
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        for (database, services) in RULES {
+        for (database, services) in BUILT_IN_SOURCES {
             // SAFETY: both are static C strings, and `ONCE` blocks other threads' lookups until this is done.
             unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         }
     });
 }
 
-/// A dynamic binary shares its C library with the modules.
+/// Does nothing, because a dynamic binary shares its C library with the modules.
 #[cfg(not(all(target_env = "gnu", target_feature = "crt-static")))]
-const fn use_what_is_built_in() {}
+const fn restrict_to_built_in_sources() {}

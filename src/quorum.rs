@@ -59,8 +59,8 @@ impl Votes {
 
     /// Whether [`Self::outcome`] stays as it is, however the open nodes vote.
     pub fn is_final(self) -> bool {
-        let (all_yes, all_no) =
-            (Self { yes: self.yes + self.open, ..self }, Self { no: self.no + self.open, ..self });
+        let all_yes = Self { yes: self.yes + self.open, ..self };
+        let all_no = Self { no: self.no + self.open, ..self };
         all_yes.outcome() == all_no.outcome()
     }
 }

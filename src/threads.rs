@@ -24,16 +24,16 @@ pub fn spawn_quiet<T: Send + 'static>(
             hide_clone3();
         }
     });
-    let before = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
+    let previous_mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
     let thread = Builder::new().name(name.to_owned()).stack_size(256 * 1024).spawn(body);
-    before.thread_set_mask()?;
+    previous_mask.thread_set_mask()?;
     thread
 }
 
 /// Whether starting a thread requires the seccomp filter, which our children would inherit.
 pub fn are_refused() -> bool {
     let is_refused = |error: io::Error| error.raw_os_error() == Some(libc::EPERM);
-    // Try it: an older C library does not use clone3.
+    // Try to start a thread, because an older C library does not use clone3.
     clone3_is_forbidden() && Builder::new().spawn(|| {}).is_err_and(is_refused)
 }
 
@@ -48,17 +48,17 @@ fn clone3_is_forbidden() -> bool {
 /// wins. Errors are ignored here, since starting the thread then fails anyway.
 #[expect(clippy::cast_possible_truncation, reason = "all of these numbers are small")]
 fn hide_clone3() {
-    const LOAD_NUMBER: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
-    const SKIP_UNLESS: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
-    const ANSWER: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
-    let step = |code, jf, k| libc::sock_filter { code, jt: 0, jf, k };
-    let mut steps = [
-        step(LOAD_NUMBER, 0, 0),
-        step(SKIP_UNLESS, 1, libc::SYS_clone3 as u32),
-        step(ANSWER, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
-        step(ANSWER, 0, libc::SECCOMP_RET_ALLOW),
+    const LOAD_SYSCALL_NUMBER: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
+    const SKIP_UNLESS_EQUAL: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
+    const RETURN_ACTION: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
+    let instruction = |code, jf, k| libc::sock_filter { code, jt: 0, jf, k };
+    let mut instructions = [
+        instruction(LOAD_SYSCALL_NUMBER, 0, 0),
+        instruction(SKIP_UNLESS_EQUAL, 1, libc::SYS_clone3 as u32),
+        instruction(RETURN_ACTION, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
+        instruction(RETURN_ACTION, 0, libc::SECCOMP_RET_ALLOW),
     ];
-    let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
     // SAFETY: the kernel copies the program during the call.
     unsafe {
         libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
