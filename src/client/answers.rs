@@ -5,14 +5,14 @@ use super::fault::Fault;
 use crate::quorum::Quorum;
 use std::ops::{Deref, DerefMut};
 
-/// `None` if the node was not asked, or has not answered yet.
-type OfNode<T> = Option<Result<Answer<T>, Fault>>;
+/// The answer or fault of one node. It is `None` if the node was not asked, or has not answered yet.
+type NodeAnswer<T> = Option<Result<Answer<T>, Fault>>;
 
 /// One entry for each node, at the node's index.
-pub struct Answers<T>(Vec<OfNode<T>>);
+pub struct Answers<T>(Vec<NodeAnswer<T>>);
 
 impl<T> Answers<T> {
-    /// None of these nodes has answered yet.
+    /// Returns the answers of this number of nodes, none of which has answered yet.
     pub fn pending(nodes: usize) -> Self {
         (0..nodes).map(|_| None).collect()
     }
@@ -23,7 +23,8 @@ impl<T> Answers<T> {
     }
 
     pub fn replies(&self) -> impl Iterator<Item = &T> {
-        self.iter().flatten().flatten().map(|answer| &answer.reply)
+        let successes = self.iter().flatten().filter_map(|answer| answer.as_ref().ok());
+        successes.map(|answer| &answer.reply)
     }
 
     pub fn faults(&self) -> impl Iterator<Item = &Fault> {
@@ -54,7 +55,7 @@ impl<T> Default for Answers<T> {
 }
 
 impl<T> Deref for Answers<T> {
-    type Target = [OfNode<T>];
+    type Target = [NodeAnswer<T>];
 
     fn deref(&self) -> &Self::Target {
         &self.0
@@ -67,15 +68,15 @@ impl<T> DerefMut for Answers<T> {
     }
 }
 
-impl<T> FromIterator<OfNode<T>> for Answers<T> {
-    fn from_iter<I: IntoIterator<Item = OfNode<T>>>(answers: I) -> Self {
+impl<T> FromIterator<NodeAnswer<T>> for Answers<T> {
+    fn from_iter<I: IntoIterator<Item = NodeAnswer<T>>>(answers: I) -> Self {
         Self(Vec::from_iter(answers))
     }
 }
 
 impl<T> IntoIterator for Answers<T> {
-    type Item = OfNode<T>;
-    type IntoIter = std::vec::IntoIter<OfNode<T>>;
+    type Item = NodeAnswer<T>;
+    type IntoIter = std::vec::IntoIter<NodeAnswer<T>>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// What can end a wait before its deadline. The wait watches [`Interrupt::fd`], and when that is readable it asks
 /// [`Interrupt::interrupted`].
 pub trait Interrupt {
-    /// `None`: nothing interrupts the wait.
+    /// Returns the descriptor to watch, or `None` if nothing interrupts the wait.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
 
     /// Whether the wait must end. Must drain the descriptor before returning false.
@@ -23,7 +23,7 @@ impl<T: AsFd> Interrupt for T {
     }
 }
 
-/// Never interrupts. For clean-up, which has a short deadline anyway.
+/// An [`Interrupt`] that never interrupts. It is meant for clean-up, which has a short deadline anyway.
 pub struct Never;
 
 impl Interrupt for Never {
@@ -49,7 +49,7 @@ pub fn sleep_until_readable(
 ) -> Result<bool, Interrupted> {
     let fds: Vec<_> = fds.iter().map(|fd| (fd.as_fd(), PollFlags::POLLIN)).collect();
     loop {
-        let is_ready = wait(&fds, until, interrupt)?;
+        let is_ready = poll_once(&fds, until, interrupt)?;
         if BootTime::now() >= until {
             return Ok(false);
         }
@@ -60,18 +60,19 @@ pub fn sleep_until_readable(
 }
 
 /// Polls once, at most until `until`. Returns whether one of `fds` is ready.
-pub(super) fn wait(
+pub(super) fn poll_once(
     fds: &[(BorrowedFd<'_>, PollFlags)],
     until: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<bool, Interrupted> {
     let left = until.after(BootTime::now());
-    // Rounded up: rounded down, the last millisecond would be spent in a busy loop.
+    // Round the timeout up, or the last millisecond would be spent in a busy loop.
     let timeout = PollTimeout::try_from(left + Duration::from_micros(999)).unwrap_or(PollTimeout::MAX);
     let mut all: Vec<_> = fds.iter().map(|(fd, events)| PollFd::new(*fd, *events)).collect();
     all.extend(interrupt.fd().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
     let _ = poll(&mut all, timeout);
     let any_ready = |polled: &[PollFd<'_>]| polled.iter().any(|fd| fd.any().unwrap_or(false));
-    let (is_ready, asks_to_end) = (any_ready(&all[..fds.len()]), any_ready(&all[fds.len()..]));
+    let is_ready = any_ready(&all[..fds.len()]);
+    let asks_to_end = any_ready(&all[fds.len()..]);
     if asks_to_end && interrupt.interrupted() { Err(Interrupted) } else { Ok(is_ready) }
 }

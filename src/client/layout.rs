@@ -18,7 +18,7 @@ const PREFERRED_HOSTS: Question<HashMap<String, String>> =
 
 /// The masters that may have keys, as they describe themselves at one moment.
 pub struct Layout {
-    /// Each with the endpoint at which we reach it.
+    /// The masters, each with the endpoint at which we reach it.
     masters: Vec<ClusterMember>,
     /// For each hash slot, the index of its master.
     owners: Vec<Option<usize>>,
@@ -33,8 +33,7 @@ pub struct Moves {
 }
 
 impl Layout {
-    /// The layout of the node at `index`; `None` if that is a single server. Each master is asked, because the others
-    /// learn late of a hash slot that has moved, and never of one that is open.
+    /// Returns the layout of the node at `index`, or `None` if that node is a single server. Each master is asked, because the other servers learn late of a hash slot that has moved, and never of a hash slot that is open.
     pub fn of(nodes: &mut Nodes, index: usize, interrupt: &mut dyn Interrupt) -> Result<Option<Self>, Fault> {
         let Some(cluster) = cluster_of(nodes, index, BootTime::NEVER, interrupt)? else { return Ok(None) };
         // Redis 6 lacks the command, and earlier releases did not need the permission.
@@ -42,20 +41,22 @@ impl Layout {
         let mut by_name = false;
         loop {
             let locate = |nodes: &Nodes, member: &ClusterMember| {
-                let preferred = hosts.get(&member.id).map(|host| member.at(host));
-                let endpoint = preferred.or_else(|| member.by_name().filter(|_| by_name));
+                let preferred = hosts.get(&member.id).map(|host| member.endpoint_at_host(host));
+                let endpoint = preferred.or_else(|| member.endpoint_by_name().filter(|_| by_name));
                 match endpoint.unwrap_or_else(|| member.endpoint.clone()) {
-                    Endpoint::Tcp(host, port) => nodes.nodes[index].connection.location.beside(&host, port),
+                    Endpoint::Tcp(host, port) => {
+                        nodes.nodes[index].connection.location.endpoint_from_cluster(&host, port)
+                    }
                     other => other,
                 }
             };
             let question = |master| (Server { node: index, master: Some(locate(nodes, master)) }, MEMBERS);
             let questions: Vec<_> = cluster.masters_with_slots().map(question).collect();
             let answers = nodes.ask_servers(&questions, BootTime::NEVER, interrupt)?;
-            let may_prefer_names = hosts.is_empty() && cluster.0.iter().any(|one| one.name.is_some());
+            let may_prefer_names = hosts.is_empty() && cluster.0.iter().any(|member| member.name.is_some());
             match answers.into_iter().map(|answer| Ok(answer?.reply)).collect::<Result<Vec<_>, Fault>>() {
                 Ok(views) => {
-                    let mut layout = Self::merged(&views);
+                    let mut layout = Self::from_views(&views);
                     for master in &mut layout.masters {
                         master.endpoint = locate(nodes, master);
                     }
@@ -70,20 +71,23 @@ impl Layout {
     }
 
     /// Joins what the masters say. The endpoints are still those of `CLUSTER NODES`.
-    fn merged(views: &[Cluster]) -> Self {
+    fn from_views(views: &[Cluster]) -> Self {
         let mut newest: BTreeMap<&str, &ClusterMember> = BTreeMap::new();
         for member in views.iter().flat_map(|view| &view.0) {
-            let rank = |one: &ClusterMember| (one.is("myself"), one.epoch);
+            let rank = |member: &ClusterMember| (member.has_flag("myself"), member.epoch);
             let known = newest.entry(&member.id).or_insert(member);
             if rank(member) > rank(known) {
                 *known = member;
             }
         }
         // A new master has keys as soon as its first hash slot is open.
-        let importing: BTreeSet<_> =
-            newest.values().flat_map(|one| &one.migrating).map(|(_, to)| to).collect();
-        let has_keys = |one: &&ClusterMember| {
-            one.is("master") && !one.hash_slots.is_empty() || importing.contains(&one.id)
+        let importing: BTreeSet<_> = newest
+            .values()
+            .flat_map(|member| &member.migrating)
+            .map(|migration| &migration.new_master_id)
+            .collect();
+        let has_keys = |member: &&ClusterMember| {
+            member.has_flag("master") && !member.hash_slots.is_empty() || importing.contains(&member.id)
         };
         let mut masters: Vec<_> = newest.values().copied().filter(has_keys).cloned().collect();
         masters.sort_by_key(|master| master.epoch);
@@ -101,24 +105,27 @@ impl Layout {
         self.masters.iter().map(|master| &master.endpoint)
     }
 
-    /// The id of the master that has this hash slot, then that of the master to which it is open.
-    fn places(&self, hash_slot: usize) -> impl Iterator<Item = &String> {
+    /// Returns the id of the master that has this hash slot, and then the id of the master to which the slot is migrating.
+    fn master_ids_for(&self, hash_slot: usize) -> impl Iterator<Item = &String> {
         let owner = self.owners[hash_slot].map(|at| &self.masters[at]);
-        let open =
-            owner.and_then(|owner| owner.migrating.iter().find(|(it, _)| usize::from(*it) == hash_slot));
-        owner.map(|owner| &owner.id).into_iter().chain(open.map(|(_, to)| to))
+        let migration = owner.and_then(|owner| {
+            owner.migrating.iter().find(|migration| usize::from(migration.hash_slot) == hash_slot)
+        });
+        owner.map(|owner| &owner.id).into_iter().chain(migration.map(|migration| &migration.new_master_id))
     }
 
     /// What has moved between this layout and a `later` one.
     pub fn moves_until(&self, later: &Self) -> Moves {
         let mut hash_slots = BTreeMap::new();
         for hash_slot in 0..HASH_SLOTS {
-            let mut places: Vec<&String> = Vec::new();
-            for place in self.places(hash_slot).chain(later.places(hash_slot)) {
-                places.extend((!places.contains(&place)).then_some(place));
+            let mut master_ids: Vec<&String> = Vec::new();
+            for master_id in self.master_ids_for(hash_slot).chain(later.master_ids_for(hash_slot)) {
+                if !master_ids.contains(&master_id) {
+                    master_ids.push(master_id);
+                }
             }
-            if places.len() > 1 {
-                hash_slots.insert(hash_slot, places.into_iter().cloned().collect());
+            if master_ids.len() > 1 {
+                hash_slots.insert(hash_slot, master_ids.into_iter().cloned().collect());
             }
         }
         let epochs = |layout: &Self| layout.masters.iter().map(|master| master.epoch).max();
@@ -133,8 +140,9 @@ impl Moves {
     /// passes are enough even in the middle of a long resharding, unless a hash slot makes two different moves.
     pub fn leave_nothing_unseen(&self, previous: Option<&Self>) -> bool {
         let Some(previous) = previous else { return self.hash_slots.is_empty() && !self.has_new_epoch };
-        let is_one_move =
-            |(hash_slot, places)| previous.hash_slots.get(hash_slot).is_none_or(|before| before == places);
+        let is_one_move = |(hash_slot, master_ids)| {
+            previous.hash_slots.get(hash_slot).is_none_or(|before| before == master_ids)
+        };
         self.hash_slots.iter().all(is_one_move)
     }
 }
@@ -153,9 +161,9 @@ mod tests {
                 format!("{id} h:{at}@9 {flags} - 0 0 1 connected {own}\n")
             };
             let text: String = ["a", "b", "c"].into_iter().enumerate().map(line).collect();
-            Cluster::read(&Value::BulkString(text.into())).unwrap()
+            Cluster::parse(&Value::BulkString(text.into())).unwrap()
         };
-        Layout::merged(&[view(0), view(1), view(2)])
+        Layout::from_views(&[view(0), view(1), view(2)])
     }
 
     #[test]
@@ -166,7 +174,9 @@ mod tests {
 
     #[test]
     fn two_passes_see_every_key_unless_a_hash_slot_moves_twice() {
-        let (start, open, moved) = (["0-9", "10", ""], ["0-9 [9->-b]", "10", ""], ["0-8", "9-10", ""]);
+        let start = ["0-9", "10", ""];
+        let open = ["0-9 [9->-b]", "10", ""];
+        let moved = ["0-8", "9-10", ""];
         for (layouts, is_one_enough, are_two_enough) in [
             ([start, start, start], true, true),
             ([open, open, open], false, true),
@@ -176,7 +186,8 @@ mod tests {
             ([start, moved, ["0-8", "10", "9"]], false, false),
         ] {
             let [before, between, after] = layouts.map(layout);
-            let (first, second) = (before.moves_until(&between), between.moves_until(&after));
+            let first = before.moves_until(&between);
+            let second = between.moves_until(&after);
             let found = (first.leave_nothing_unseen(None), second.leave_nothing_unseen(Some(&first)));
             assert_eq!(found, (is_one_enough, are_two_enough), "{layouts:?}");
         }

@@ -1,5 +1,4 @@
-//! The lines of the debug log about requests. They name commands, scripts and kinds of replies, but show no argument and
-//! no value, because those contain tokens and passwords.
+//! The lines of the debug log about requests. They name commands, scripts and kinds of replies, but show no argument and no value, because arguments and values contain tokens and passwords.
 
 use super::connection::RawAnswer;
 use super::error_reply::fault_of;
@@ -11,52 +10,52 @@ use redis::{Arg, Cmd, Value};
 use std::fmt::Display;
 
 /// The longest first word of a script's reply, such as `inside a reader`.
-const LONGEST_WORD: usize = 16;
+const MAX_REPLY_WORD_BYTES: usize = 16;
 
 /// The request of one node that has no answer yet. It is empty while the debug log is off.
 #[derive(Default)]
-pub(super) struct RequestLog(Option<Unanswered>);
+pub(super) struct RequestLog(Option<LoggedRequest>);
 
-struct Unanswered {
+struct LoggedRequest {
     /// As in `script acquire to 127.0.0.1:6379`.
     description: String,
     since: BootTime,
 }
 
 impl RequestLog {
-    /// `command` is the first of `count` commands that go to `node` in one round trip.
-    pub(super) fn sends(&mut self, node: &dyn Display, command: &Cmd, count: usize) {
+    /// Logs a request. `command` is the first of `count` commands that go to `node` in one round trip.
+    pub(super) fn log_request(&mut self, node: &dyn Display, command: &Cmd, count: usize) {
         if !log_enabled!(Level::Debug) {
             return;
         }
-        if let Some(Unanswered { description, since }) = self.0.take() {
-            debug!("{description}: still no reply after {} ms", elapsed(since));
+        if let Some(LoggedRequest { description, since }) = self.0.take() {
+            debug!("{description}: still no reply after {} ms", millis_since(since));
         }
         let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-        let description = format!("{}{others} to {node}", name_of(command));
+        let description = format!("{}{others} to {node}", command_name(command));
         debug!("{description}: sending");
-        self.0 = Some(Unanswered { description, since: BootTime::now() });
+        self.0 = Some(LoggedRequest { description, since: BootTime::now() });
     }
 
-    pub(super) fn receives(&mut self, received: &Result<RawAnswer, Fault>) {
-        let Some(Unanswered { description, since }) = self.0.take() else { return };
+    pub(super) fn log_answer(&mut self, received: &Result<RawAnswer, Fault>) {
+        let Some(LoggedRequest { description, since }) = self.0.take() else { return };
         let outcome = match received {
             Ok(RawAnswer { unconfirmed: Some(fault), reply, .. }) => {
-                format!("{}, but {fault}", kind_of(reply))
+                format!("{}, but {fault}", describe_reply(reply))
             }
-            Ok(answer) => kind_of(&answer.reply),
+            Ok(answer) => describe_reply(&answer.reply),
             Err(fault) => format!("failed ({fault})"),
         };
-        debug!("{description}: {outcome} after {} ms", elapsed(since));
+        debug!("{description}: {outcome} after {} ms", millis_since(since));
     }
 }
 
-fn elapsed(since: BootTime) -> u64 {
+fn millis_since(since: BootTime) -> u64 {
     millis(BootTime::now().after(since))
 }
 
 /// The name of the command, or that of its script, which `build.rs` has put into a comment at the script's end.
-fn name_of(command: &Cmd) -> String {
+fn command_name(command: &Cmd) -> String {
     let mut words = command.args_iter().map(|argument| match argument {
         Arg::Simple(word) => String::from_utf8_lossy(word),
         _ => "".into(),
@@ -69,9 +68,10 @@ fn name_of(command: &Cmd) -> String {
     }
 }
 
-fn kind_of(reply: &Value) -> String {
+fn describe_reply(reply: &Value) -> String {
     let is_word = |text: &[u8]| {
-        (1..=LONGEST_WORD).contains(&text.len()) && text.iter().all(|byte| matches!(byte, b'a'..=b'z' | b' '))
+        (1..=MAX_REPLY_WORD_BYTES).contains(&text.len())
+            && text.iter().all(|byte| matches!(byte, b'a'..=b'z' | b' '))
     };
     let first = if let Value::Array(items) = reply { items.first() } else { Some(reply) };
     match (reply, first) {

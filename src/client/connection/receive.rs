@@ -1,51 +1,52 @@
 //! Reading from a connection until the request has its answer, has failed or has timed out.
 
 use super::session::{Pending, RawAnswer, Received};
-use super::{Connection, Effect, Phase, tls};
+use super::{Connection, Effect, Phase, StepTimes, tls};
 use crate::client::fault::{Fault, FaultKind};
 use crate::clock::BootTime;
 
 impl Connection {
-    /// Goes on as far as possible without waiting; `None`: there is no answer yet.
+    /// Makes as much progress as is possible without waiting. Returns `None` if there is no answer yet.
     pub(in crate::client) fn advance(&mut self, now: BootTime) -> Option<Result<RawAnswer, Fault>> {
-        self.look_up();
+        self.advance_lookup();
         loop {
-            self.connect(now);
-            self.send(now);
+            self.advance_connecting(now);
+            self.send_outgoing(now);
             let answer = match self.receive() {
-                Ok(Received::Step) => None,
-                Ok(Received::Part) => {
-                    // Each command has its own timeout: a slow network needs a while for hundreds.
-                    self.step = (now, self.limit.min(now + self.timeouts.command));
+                Ok(Received::Intermediate) => None,
+                Ok(Received::PartialReply) => {
+                    // Each command has its own timeout, because a slow network needs a while for hundreds of commands.
+                    self.step =
+                        StepTimes { began_at: now, deadline: self.limit.min(now + self.timeouts.command) };
                     None
                 }
                 Ok(Received::RawAnswer(answer)) => Some(answer),
                 Ok(Received::Cluster(reply)) => {
                     self.location.update_cluster(&reply, now);
-                    self.confirming(now)?.begin()
+                    self.replica_confirmation(now)?.begin()
                 }
-                Ok(Received::Acks) => self.confirming(now)?.after_acks(),
-                Ok(Received::Shards(reply)) => self.confirming(now)?.after_shards(reply),
-                Ok(Received::MayNotWait(Fault { kind: FaultKind::Denied(_), .. }))
+                Ok(Received::Acks) => self.replica_confirmation(now)?.judge_acks(),
+                Ok(Received::Shards(reply)) => self.replica_confirmation(now)?.judge_shards(reply),
+                Ok(Received::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
                     if self.location.in_cluster == Some(true) || self.effect == Effect::Intervenes =>
                 {
                     // The ACL recommended by earlier versions does not allow WAIT in a cluster. With Sentinel, a
                     // user who only stops jobs or frees locks did not need WAIT either.
-                    self.location.do_without_replicas(now);
-                    self.confirming(now)?.begin()
+                    self.location.stop_requiring_replicas(now);
+                    self.replica_confirmation(now)?.begin()
                 }
-                Ok(Received::MayNotWait(fault)) => {
+                Ok(Received::WaitRefused(fault)) => {
                     self.close();
                     return Some(Err(Fault { maybe_done: true, ..fault }));
                 }
-                Ok(Received::Nothing) if now < self.waits_for().1 => return None,
+                Ok(Received::Nothing) if now < self.poll_target().1 => return None,
                 Ok(Received::Nothing) => {
-                    let fault = self.leave_server(self.timed_out());
-                    self.give_up();
+                    let fault = self.leave_failed_server(self.timeout_fault());
+                    self.abandon_session();
                     return Some(Err(fault));
                 }
                 Err(fault) => {
-                    let fault = self.leave_server(fault);
+                    let fault = self.leave_failed_server(fault);
                     self.close();
                     return Some(Err(fault));
                 }
@@ -56,21 +57,24 @@ impl Connection {
         }
     }
 
-    fn timed_out(&self) -> Fault {
-        let after = self.step.1.after(self.step.0);
+    fn timeout_fault(&self) -> Fault {
+        let after = self.step.deadline.after(self.step.began_at);
         let Phase::Session(session) = &self.phase else { return Fault::timed_out(after) };
-        let fault =
-            if session.stream.is_handshaking() { tls::no_answer(after) } else { Fault::timed_out(after) };
-        Fault { maybe_done: session.may_have_asked(), ..fault }
+        let fault = if session.stream.is_handshaking() {
+            tls::handshake_timeout_fault(after)
+        } else {
+            Fault::timed_out(after)
+        };
+        Fault { maybe_done: session.may_have_executed_request(), ..fault }
     }
 
-    /// After a failure, switches to another server of the cluster. Also stops subscribing if [`Pending::Listen`] got no
+    /// After a failure, switches to another server of the cluster. Also stops subscribing if [`Pending::Subscription`] got no
     /// reply, since some proxies disconnect on unknown commands. Returns `fault` with the name of the server that failed.
-    fn leave_server(&mut self, fault: Fault) -> Fault {
+    fn leave_failed_server(&mut self, fault: Fault) -> Fault {
         let node = self.location.endpoint().to_string();
-        self.location.look_elsewhere();
-        self.wants_to_listen &=
-            !matches!(&self.phase, Phase::Session(session) if session.awaits(&Pending::Listen));
+        self.location.switch_to_next_fallback();
+        self.wants_subscription &=
+            !matches!(&self.phase, Phase::Session(session) if session.awaits(&Pending::Subscription));
         Fault { node, ..fault }
     }
 
