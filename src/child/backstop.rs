@@ -4,7 +4,7 @@ use crate::clock::BootTime;
 use std::time::Duration;
 
 /// A guard that is this late is killed, even if some of the job's processes are still alive.
-const HANGS: Duration = Duration::from_secs(1);
+const GUARD_HANG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tracks how late the guard is in killing the job.
 #[derive(Default)]
@@ -28,7 +28,12 @@ pub(super) enum BackstopStep {
 
 impl Backstop {
     /// Decides the next action. The guard gets `half_margin` to finish killing the job before the wrapper takes over.
-    pub(super) fn due(&mut self, now: BootTime, deadline: BootTime, half_margin: Duration) -> BackstopStep {
+    pub(super) fn next_step(
+        &mut self,
+        now: BootTime,
+        deadline: BootTime,
+        half_margin: Duration,
+    ) -> BackstopStep {
         if now < deadline {
             self.overdue_since = None;
             return BackstopStep::Nothing;
@@ -40,7 +45,7 @@ impl Backstop {
             }
             // Count from when we noticed, not from the deadline: wrapper and guard may both have just been resumed.
             Some(since) if now < since + half_margin => BackstopStep::Wait,
-            Some(since) => BackstopStep::KillTree { guard_hangs: now >= since + HANGS },
+            Some(since) => BackstopStep::KillTree { guard_hangs: now >= since + GUARD_HANG_TIMEOUT },
         }
     }
 }
@@ -54,7 +59,8 @@ mod tests {
     #[test]
     fn the_guard_gets_time_from_when_the_wrapper_sees_the_deadline() {
         let at = |millis: u64| BootTime::from_nanos(millis * 1_000_000);
-        let (mut backstop, half_margin) = (Backstop::default(), Duration::from_millis(100));
+        let mut backstop = Backstop::default();
+        let half_margin = Duration::from_millis(100);
         for (now, deadline, due) in [
             (900, 1000, BackstopStep::Nothing),
             // The lease was extended.
@@ -66,7 +72,7 @@ mod tests {
             (5999, 2000, BackstopStep::KillTree { guard_hangs: false }),
             (6000, 2000, BackstopStep::KillTree { guard_hangs: true }),
         ] {
-            assert_eq!(backstop.due(at(now), at(deadline), half_margin), due, "{now}");
+            assert_eq!(backstop.next_step(at(now), at(deadline), half_margin), due, "{now}");
         }
     }
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 /// A command that ends because of a signal mostly does so within this time.
-const ENDS_WITHIN: Duration = Duration::from_secs(10);
+const TYPICAL_EXIT_TIME: Duration = Duration::from_secs(10);
 
 /// How a process ended. (nix's `WaitStatus` cannot represent real-time signals.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobStatus {
     Exited(u8),
-    /// The signal that killed it.
+    /// The process was killed by this signal.
     Killed(i32),
 }
 
@@ -17,7 +17,7 @@ pub enum JobStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobEnd {
     pub reason: JobEndReason,
-    /// The leader's status; `None`: it never ran, or it cannot be killed.
+    /// The leader's status. It is `None` if the leader never ran or cannot be killed.
     pub status: Option<JobStatus>,
     /// The wrapper received a signal that asked the job to terminate.
     pub wrapper_signalled: bool,
@@ -26,7 +26,7 @@ pub struct JobEnd {
 /// Why a job ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobEndReason {
-    /// By itself, or because of a signal that was passed on to it.
+    /// The job ended by itself, or because of a signal that was passed on to it.
     Itself,
     /// execve(2) failed with this errno.
     ExecFailed(i32),
@@ -34,9 +34,9 @@ pub enum JobEndReason {
     ForkFailed(i32),
     /// The lease ended before the job could start.
     NeverStarted,
-    /// Its lease ended, or its lock was lost.
+    /// The job's lease ended, or its lock was lost.
     Lease,
-    /// Its time limit was reached.
+    /// The job's time limit was reached.
     TimeLimit,
     /// The guard was killed before it had started the job.
     NoGuard,
@@ -44,7 +44,7 @@ pub enum JobEndReason {
     GuardKilled,
     /// The job is still alive after KILL, for example in uninterruptible sleep.
     Unkillable,
-    /// It has not ended, because it belongs to another user and we may not kill it.
+    /// The job has not ended, because it belongs to another user and we may not kill it.
     AnotherUser,
 }
 
@@ -53,9 +53,9 @@ pub enum JobEndReason {
 pub enum Trigger {
     /// The lease runs out, the lock is lost, or the wrapper or the guard has died.
     Lease,
-    /// `--time-limit`. The lock is kept meanwhile.
+    /// `--time-limit` has been reached. The lock is kept while the job ends.
     TimeLimit,
-    /// `stop --force`. The lock is kept meanwhile.
+    /// Somebody has called `stop --force`. The lock is kept while the job ends.
     Force,
 }
 
@@ -68,14 +68,13 @@ impl JobEnd {
 }
 
 impl JobStatus {
-    /// Why a job ended with this status. `so_far`: the reason that is known now; `at_adoption`: the one that was known
-    /// when the guard died.
-    pub(super) fn reason(
+    /// Returns why a job ended with this status. `so_far` is the reason that is known now, and `at_guard_death` is the reason that was known when the guard died.
+    pub(super) fn end_reason(
         self,
         so_far: Option<JobEndReason>,
-        at_adoption: Option<JobEndReason>,
+        at_guard_death: Option<JobEndReason>,
     ) -> JobEndReason {
-        match at_adoption {
+        match at_guard_death {
             // The kernel sends the leader KILL when the guard dies. Any other status means that it had already ended.
             Some(JobEndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => JobEndReason::Itself,
             Some(reason) => reason,
@@ -85,17 +84,15 @@ impl JobStatus {
 
     /// Whether the job probably ended because of `signal`. `ago` is the time since the signal was sent.
     ///
-    /// | signal | status | |
-    /// |---|---|---|
-    /// | any | killed by it, or 128 + its number, as shells report it | yes |
-    /// | HUP | 0 | no: HUP often means "reload", so we assume that the job survived it and later finished normally |
-    /// | any | any other | yes, within ten seconds |
-    pub(super) fn may_come_of(self, signal: i32, ago: Duration) -> bool {
+    /// - It did if it was killed by the signal, or exited with 128 + the signal's number, as shells report it.
+    /// - It did not if it exited with 0 after HUP. HUP often means "reload", so we assume that the job survived the signal and later finished normally.
+    /// - With any other status, it did if it ended within ten seconds.
+    pub(super) fn may_be_caused_by(self, signal: i32, ago: Duration) -> bool {
         match self {
             Self::Killed(by) if by == signal => true,
             Self::Exited(code) if i32::from(code) == 128 + signal => true,
             Self::Exited(0) if signal == libc::SIGHUP => false,
-            _ => ago < ENDS_WITHIN,
+            _ => ago < TYPICAL_EXIT_TIME,
         }
     }
 }
@@ -108,7 +105,7 @@ mod tests {
 
     #[test]
     fn the_guards_death_is_the_reason_only_if_the_job_died_of_sigkill() {
-        for (status, so_far, at_adoption, reason) in [
+        for (status, so_far, at_guard_death, reason) in [
             (Exited(0), None, None, Itself),
             (Exited(0), Some(TimeLimit), None, TimeLimit),
             (Killed(libc::SIGKILL), Some(Lease), Some(TimeLimit), TimeLimit),
@@ -118,7 +115,7 @@ mod tests {
             (Killed(libc::SIGKILL), Some(Lease), Some(Lease), Lease),
             (Killed(libc::SIGKILL), Some(Lease), Some(Itself), Itself),
         ] {
-            assert_eq!(status.reason(so_far, at_adoption), reason, "{status:?} {at_adoption:?}");
+            assert_eq!(status.end_reason(so_far, at_guard_death), reason, "{status:?} {at_guard_death:?}");
         }
     }
 
@@ -134,7 +131,7 @@ mod tests {
             (Killed(libc::SIGKILL), libc::SIGINT, 60, false),
         ];
         for (status, signal, ago, expected) in cases {
-            let found = status.may_come_of(signal, Duration::from_secs(ago));
+            let found = status.may_be_caused_by(signal, Duration::from_secs(ago));
             assert_eq!(found, expected, "{status:?} {signal} {ago}");
         }
     }

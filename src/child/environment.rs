@@ -4,18 +4,17 @@ use std::borrow::Cow;
 use std::ffi::{CStr, c_char};
 use std::io::Write;
 
-/// Never inherited from the caller, where it would be the fencing token of another lock.
-const FENCING: &[u8] = b"REDLOCK_RUN_FENCING_TOKEN";
+/// The job never inherits this variable from the caller, where it would be the fencing token of another lock.
+const FENCING_TOKEN_VARIABLE: &[u8] = b"REDLOCK_RUN_FENCING_TOKEN";
 
-/// The pidfd inode number of the process in `LISTEN_PID`. The job's is unknown before the fork, so the variable is
-/// removed; libsystemd treats it as optional.
+/// This variable holds the pidfd inode number of the process in `LISTEN_PID`. The job's number is unknown before the fork, so the variable is removed; libsystemd treats it as optional.
 const LISTEN_PIDFDID: &[u8] = b"LISTEN_PIDFDID";
 
 /// The digits of the largest pid, plus a NUL.
-const ROOM_FOR_PID: usize = 11;
+const MAX_PID_BYTES: usize = 11;
 
 /// Upper limit for the number of variables that a run adds.
-const MOST_ADDITIONS: usize = 16;
+const MAX_ADDITIONS: usize = 16;
 
 /// The job's environment. It is prepared before the fork and completed after it, when no memory may be allocated.
 pub(super) struct Environment {
@@ -30,33 +29,38 @@ impl Environment {
     /// service manager uses these to name the process that takes its sockets (`LISTEN_PID`) or sends keep-alives
     /// (`WATCHDOG_PID`).
     pub(super) fn new(mut caller: Vec<&'static CStr>, our_pid: Option<u32>) -> Self {
-        let names_us = |entry: &CStr| {
+        let has_our_pid = |entry: &CStr| {
             let number = || entry.to_str().ok()?.split_once('=')?.1.parse().ok();
-            (name(entry).ends_with(b"_PID") || name(entry) == b"MAINPID")
+            (variable_name(entry).ends_with(b"_PID") || variable_name(entry) == b"MAINPID")
                 && our_pid.is_some()
                 && number() == our_pid
         };
-        let listens = caller.iter().any(|entry| name(entry) == b"LISTEN_PID" && names_us(entry));
-        caller.retain(|entry| name(entry) != FENCING && !(listens && name(entry) == LISTEN_PIDFDID));
-        let room = caller.len() + MOST_ADDITIONS;
+        let is_socket_activated =
+            caller.iter().any(|entry| variable_name(entry) == b"LISTEN_PID" && has_our_pid(entry));
+        caller.retain(|entry| {
+            variable_name(entry) != FENCING_TOKEN_VARIABLE
+                && !(is_socket_activated && variable_name(entry) == LISTEN_PIDFDID)
+        });
+        let room = caller.len() + MAX_ADDITIONS;
         let mut entries = Vec::with_capacity(room);
         for entry in caller {
-            let with_pid = names_us(entry).then(|| [name(entry), b"=", &[0; ROOM_FOR_PID]].concat());
+            let with_pid =
+                has_our_pid(entry).then(|| [variable_name(entry), b"=", &[0; MAX_PID_BYTES]].concat());
             entries.push(with_pid.map_or(entry.to_bytes_with_nul().into(), Cow::Owned));
         }
         Self { entries, pointers: Vec::with_capacity(room + 1) }
     }
 
     /// Returns the list for execve(2). The `additions` replace the caller's entries of the same names.
-    pub(super) fn complete(&mut self, additions: impl Iterator<Item = &'static CStr>) -> &[*const c_char] {
+    pub(super) fn finish_envp(&mut self, additions: impl Iterator<Item = &'static CStr>) -> &[*const c_char] {
         for addition in additions {
-            let name = name(addition);
+            let name = variable_name(addition);
             self.entries.retain(|entry| !matches!(entry.strip_prefix(name), Some([b'=' | 0, ..])));
             self.entries.push(addition.to_bytes_with_nul().into());
         }
         for entry in &mut self.entries {
             if let Cow::Owned(bytes) = entry {
-                let start = bytes.len() - ROOM_FOR_PID;
+                let start = bytes.len() - MAX_PID_BYTES;
                 let _ = write!(&mut bytes[start..], "{}", std::process::id());
             }
             self.pointers.push(entry.as_ptr().cast());
@@ -66,7 +70,7 @@ impl Environment {
     }
 }
 
-fn name(entry: &CStr) -> &[u8] {
+fn variable_name(entry: &CStr) -> &[u8] {
     entry.to_bytes().split(|byte| *byte == b'=').next().unwrap_or_default()
 }
 
@@ -76,9 +80,10 @@ mod tests {
     use std::ffi::CStr;
 
     /// The environment as the job would see it.
-    fn seen(caller: &[&'static CStr]) -> Vec<String> {
+    fn job_environment(caller: &[&'static CStr]) -> Vec<String> {
         let mut environment = Environment::new(caller.to_vec(), Some(7));
-        let entries = environment.complete([c"KEY=new"].into_iter()).iter().take_while(|it| !it.is_null());
+        let entries =
+            environment.finish_envp([c"KEY=new"].into_iter()).iter().take_while(|entry| !entry.is_null());
         // SAFETY: the strings live as long as `environment`.
         entries.map(|entry| unsafe { CStr::from_ptr(*entry) }.to_str().unwrap().to_owned()).collect()
     }
@@ -93,7 +98,7 @@ mod tests {
             (&[c"LISTEN_PID=8", c"LISTEN_PIDFDID=9"], vec!["LISTEN_PID=8", "LISTEN_PIDFDID=9"]),
             (&[c"WATCHDOG_PID=7", c"N=7"], vec![&*format!("WATCHDOG_PID={me}"), "N=7"]),
         ] {
-            assert_eq!(seen(caller), [job, vec!["KEY=new"]].concat(), "{caller:?}");
+            assert_eq!(job_environment(caller), [job, vec!["KEY=new"]].concat(), "{caller:?}");
         }
     }
 }

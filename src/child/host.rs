@@ -1,4 +1,4 @@
-//! What a run needs of its host. Sandboxes refuse some of it, so `redlock-run check` tries each step too.
+//! What a run needs of its host. Sandboxes refuse some of these system calls, so `redlock-run check` tries each of them too.
 
 use super::message;
 use super::shared_state::SharedState;
@@ -18,18 +18,19 @@ pub struct StartError {
     what: &'static str,
     #[source]
     reason: io::Error,
-    /// Set if the step itself tells the cure, whatever the reason is.
+    /// What the user can do. It is set only for steps whose remedy does not depend on `reason`.
     pub hint: Option<&'static str>,
 }
 
-/// For [`Result::map_err`].
-pub(super) fn failed<E: Into<io::Error>>(what: &'static str) -> impl Fn(E) -> StartError {
+/// Returns a function for [`Result::map_err`] that turns an error into a [`StartError`] with the message `what`.
+pub(super) fn to_start_error<E: Into<io::Error>>(what: &'static str) -> impl Fn(E) -> StartError {
     move |error| StartError { what, reason: error.into(), hint: None }
 }
 
 pub(super) fn require_proc() -> Result<(), StartError> {
     let hint = Some("redlock-run finds the command's processes there: mount -t proc proc /proc");
-    let found = fs::metadata("/proc/self/stat").map_err(failed("cannot read /proc, which must be mounted"));
+    let found =
+        fs::metadata("/proc/self/stat").map_err(to_start_error("cannot read /proc, which must be mounted"));
     found.map(drop).map_err(|error| StartError { hint, ..error })
 }
 
@@ -40,7 +41,7 @@ pub(super) fn become_subreaper() -> Result<(), StartError> {
          release around the command",
     );
     let done = prctl::set_child_subreaper(true)
-        .map_err(failed("cannot become the subreaper of the command's processes"));
+        .map_err(to_start_error("cannot become the subreaper of the command's processes"));
     done.map_err(|error| StartError { hint, ..error })
 }
 
@@ -49,18 +50,18 @@ pub fn try_host() -> Result<(), StartError> {
     require_proc()?;
     become_subreaper()?;
     let _ = prctl::set_child_subreaper(false);
-    SignalFd::new(&SigSet::empty()).map_err(failed("cannot receive signals"))?;
-    EventFd::new().map_err(failed("cannot create an eventfd"))?;
-    SharedState::new(0, 0).map_err(failed("cannot allocate memory"))?;
-    Alarm::new().map_err(failed("cannot create a timer"))?;
-    message::channel().map_err(failed("cannot create a socket"))?;
+    SignalFd::new(&SigSet::empty()).map_err(to_start_error("cannot receive signals"))?;
+    EventFd::new().map_err(to_start_error("cannot create an eventfd"))?;
+    SharedState::new(0, 0).map_err(to_start_error("cannot allocate memory"))?;
+    Alarm::new().map_err(to_start_error("cannot create a timer"))?;
+    message::channel().map_err(to_start_error("cannot create a socket"))?;
     // SAFETY: the child only calls _exit(2), which is safe even if this process has threads.
-    match unsafe { fork() }.map_err(failed("cannot fork"))? {
+    match unsafe { fork() }.map_err(to_start_error("cannot fork"))? {
         ForkResult::Child => sys::exit_now(0),
-        ForkResult::Parent { child } => sys::wait_for(child.as_raw()),
+        ForkResult::Parent { child } => sys::wait_for_child(child.as_raw()),
     }
     let _ = spawn_quiet("trial", || {})
-        .map_err(failed("cannot start a thread, and so could not renew a lock"))?
+        .map_err(to_start_error("cannot start a thread, and so could not renew a lock"))?
         .join();
     Ok(())
 }

@@ -17,48 +17,48 @@ unsafe extern "C" {}
 /// The signals whose action this program changes: it ignores SIGPIPE, and needs SIGCHLD.
 pub(super) const CHANGED_SIGNALS: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
 
-struct Seen {
+struct InheritedState {
     /// Which of [`CHANGED_SIGNALS`] were ignored.
     ignored_signals: Vec<i32>,
     /// Which of the descriptors 0 to 2 were closed.
-    closed: Vec<i32>,
+    closed_fds: Vec<i32>,
     mask: Option<SigSet>,
     pid: u32,
 }
 
-static SEEN: OnceLock<Seen> = OnceLock::new();
+static INHERITED_STATE: OnceLock<InheritedState> = OnceLock::new();
 
 /// Records the inherited state; call it at startup. Without this call, as in unit tests, defaults are assumed.
 pub fn note() {
-    let seen = Seen {
+    let state = InheritedState {
         ignored_signals: CHANGED_SIGNALS.into_iter().filter(|signal| sys::is_ignored(*signal)).collect(),
-        closed: (0..3).filter(|fd| sys::is_closed(*fd)).collect(),
+        closed_fds: (0..3).filter(|fd| sys::is_closed(*fd)).collect(),
         mask: SigSet::thread_get_mask().ok(),
         pid: std::process::id(),
     };
     sys::open_standard_descriptors();
     // A closed pipe or connection is an error to be reported, not a reason to die.
     sys::set_ignored(libc::SIGPIPE, true);
-    let _ = SEEN.set(seen);
+    let _ = INHERITED_STATE.set(state);
 }
 
 pub fn was_ignored(signal: i32) -> bool {
     if !CHANGED_SIGNALS.contains(&signal) {
         return sys::is_ignored(signal);
     }
-    SEEN.get().is_some_and(|seen| seen.ignored_signals.contains(&signal))
+    INHERITED_STATE.get().is_some_and(|state| state.ignored_signals.contains(&signal))
 }
 
 /// Whether descriptor `fd` (0 to 2) was closed when the process started.
 pub fn was_closed(fd: i32) -> bool {
-    SEEN.get().is_some_and(|seen| seen.closed.contains(&fd))
+    INHERITED_STATE.get().is_some_and(|state| state.closed_fds.contains(&fd))
 }
 
 /// The wrapper's pid, also in the guard.
-pub(super) fn pid() -> Option<u32> {
-    SEEN.get().map(|seen| seen.pid)
+pub(super) fn wrapper_pid() -> Option<u32> {
+    INHERITED_STATE.get().map(|state| state.pid)
 }
 
-pub(super) fn mask() -> SigSet {
-    SEEN.get().and_then(|seen| seen.mask).unwrap_or_else(SigSet::empty)
+pub(super) fn signal_mask() -> SigSet {
+    INHERITED_STATE.get().and_then(|state| state.mask).unwrap_or_else(SigSet::empty)
 }

@@ -1,14 +1,14 @@
 //! Tracks what the wrapper knows about the job, and decides when and why the job is over.
 
 use super::end::{JobEnd, JobEndReason, JobStatus, Trigger};
-use super::shared_state::{MustEnd, SharedState};
+use super::shared_state::{EndScope, SharedState};
 use super::sys;
 use crate::clock::BootTime;
 use std::time::Duration;
 
-/// How long the wrapper waits for the job to die after KILL. Must exceed `shutdown::FOR_GUARDS`, the time that guards of
+/// How long the wrapper waits for the job to die after KILL. Must exceed `shutdown::NESTED_GUARD_GRACE_PERIOD`, the time that guards of
 /// nested runs get to release their locks.
-pub(super) const UNKILLABLE: Duration = Duration::from_secs(3);
+pub(super) const UNKILLABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum JobPhase {
@@ -29,17 +29,17 @@ pub(super) struct JobState {
     /// See [`JobEnd::wrapper_signalled`].
     pub(super) wrapper_signalled: bool,
     /// The largest part of the job that is known to have ended.
-    pub(super) has_ended: Option<MustEnd>,
+    pub(super) ended_scope: Option<EndScope>,
     /// The job was sent TERM or KILL because its lease ran out or was lost.
-    pub(super) lease_ended_it: bool,
-    /// Why the job was told to end under its lock, if it was.
-    pub(super) cut_off: Option<Trigger>,
-    /// It was sent KILL for that reason. The wrapper waits for as long as the job survives.
-    pub(super) cut_down: bool,
+    pub(super) was_ended_by_lease: bool,
+    /// Why the job was told to end while it still had its lock, if it was.
+    pub(super) cutoff_trigger: Option<Trigger>,
+    /// The job was sent KILL because of [`Self::cutoff_trigger`]. The wrapper waits for as long as the job survives.
+    pub(super) was_killed_at_cutoff: bool,
     /// When the wrapper learned that a process of the job was sent KILL for another reason.
     pub(super) killed_at: Option<BootTime>,
     /// The reason for the job's end, as known when the guard died. `None` unless the guard has died.
-    pub(super) reason_at_adoption: Option<JobEndReason>,
+    pub(super) reason_at_guard_death: Option<JobEndReason>,
 }
 
 impl JobState {
@@ -53,12 +53,12 @@ impl JobState {
 
     /// When the wrapper stops waiting for a job that survives KILL.
     pub(super) fn gives_up_at(&self) -> BootTime {
-        self.killed_at.map_or(BootTime::NEVER, |at| at + UNKILLABLE)
+        self.killed_at.map_or(BootTime::NEVER, |at| at + UNKILLABLE_TIMEOUT)
     }
 
     /// Whether the leader has ended and any remaining processes are allowed to keep running.
     pub(super) fn only_leftovers_live(&self, shared: SharedState) -> bool {
-        matches!(self.phase, JobPhase::Ended(..)) && shared.must_end() == MustEnd::Leader
+        matches!(self.phase, JobPhase::Ended(..)) && shared.must_end() == EndScope::Leader
     }
 
     /// Cancels the job if it has not started yet, and records why it ends.
@@ -69,25 +69,29 @@ impl JobState {
         }
         let has_ended = matches!(self.phase, JobPhase::Ended(..));
         let otherwise = if has_ended { JobEndReason::Itself } else { JobEndReason::GuardKilled };
-        self.reason_at_adoption = Some(self.reason_so_far().unwrap_or(otherwise));
+        self.reason_at_guard_death = Some(self.reason_so_far().unwrap_or(otherwise));
     }
 
     /// Why we are ending the job. After `stop --force` the job's own status counts, as after a plain stop.
     fn reason_so_far(&self) -> Option<JobEndReason> {
-        let timed_out = (self.cut_off == Some(Trigger::TimeLimit)).then_some(JobEndReason::TimeLimit);
-        self.lease_ended_it.then_some(JobEndReason::Lease).or(timed_out)
+        let timed_out = (self.cutoff_trigger == Some(Trigger::TimeLimit)).then_some(JobEndReason::TimeLimit);
+        self.was_ended_by_lease.then_some(JobEndReason::Lease).or(timed_out)
     }
 
     /// How the job ended, once it has.
-    pub(super) fn end(&self, shared: SharedState) -> Option<JobEnd> {
+    pub(super) fn end_if_over(&self, shared: SharedState) -> Option<JobEnd> {
         let status = if let JobPhase::Ended(_, status) = self.phase { Some(status) } else { None };
         let reason = match self.phase {
             JobPhase::Failed(reason) => reason,
-            JobPhase::Ended(_, status) if self.has_ended >= Some(shared.must_end()) => {
-                status.reason(self.reason_so_far(), self.reason_at_adoption)
+            JobPhase::Ended(_, status) if self.ended_scope >= Some(shared.must_end()) => {
+                status.end_reason(self.reason_so_far(), self.reason_at_guard_death)
             }
-            _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE) => {
-                if sys::may_signal(self.pid()) { JobEndReason::Unkillable } else { JobEndReason::AnotherUser }
+            _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE_TIMEOUT) => {
+                if sys::may_signal(self.pid()) {
+                    JobEndReason::Unkillable
+                } else {
+                    JobEndReason::AnotherUser
+                }
             }
             _ => return None,
         };

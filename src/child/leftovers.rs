@@ -1,63 +1,65 @@
 //! How the leader ends decides what else has to end before the lock may be released:
 //!
-//! | the leader | what else must end | signal to the rest |
-//! |---|---|---|
-//! | exits, or dies of PIPE (`… \| head`) | its group if the job was asked to end, otherwise nothing | |
-//! | dies of HUP, INT, QUIT or TERM | its group | that signal, if only the leader got it |
-//! | dies of any other signal: killed, crashed | its group | TERM, unless the group was already required to end |
+//! - If the leader exits, or dies of PIPE (`… | head`), its group must end only if the job was asked to end. The group gets no signal.
+//! - If the leader dies of HUP, INT, QUIT or TERM, its group must end. The group gets that signal if only the leader got it.
+//! - If the leader dies of any other signal (it was killed or has crashed), its group must end. The group gets TERM, unless it was already required to end.
 //!
 //! Whenever the leader's group must end, so must the job's other groups in the same session, such as the one that
 //! timeout(1) creates. They get TERM once their parent has ended. All get KILL after `--kill-after`. A daemon in its
 //! own session keeps running.
 
 use super::end::JobStatus;
-use super::shared_state::MustEnd;
-use super::signals::asks_to_end;
+use super::shared_state::EndScope;
+use super::signals::is_termination_signal;
 
 /// What the end of the leader means for the rest of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum RestOfGroup {
     MayLive,
     /// The group must end. We send no signal, because it has probably received one already.
     MustEnd,
-    /// It must end, too, and gets this signal.
-    Gets(i32),
+    /// The group must end, and gets this signal.
+    GetsSignal(i32),
 }
 
-/// The table in this module's documentation.
-pub(super) fn rest_of_group(status: JobStatus, only_leader_got: Option<i32>, must_end: MustEnd) -> Rest {
+/// Decides what happens to the rest of the leader's group, by the rules in this module's documentation.
+pub(super) fn rest_of_group(
+    status: JobStatus,
+    leader_only_signal: Option<i32>,
+    must_end: EndScope,
+) -> RestOfGroup {
     match status {
-        JobStatus::Exited(_) | JobStatus::Killed(libc::SIGPIPE) => Rest::MayLive,
-        JobStatus::Killed(signal) if asks_to_end(signal) => {
-            if only_leader_got == Some(signal) {
-                Rest::Gets(signal)
+        JobStatus::Exited(_) | JobStatus::Killed(libc::SIGPIPE) => RestOfGroup::MayLive,
+        JobStatus::Killed(signal) if is_termination_signal(signal) => {
+            if leader_only_signal == Some(signal) {
+                RestOfGroup::GetsSignal(signal)
             } else {
-                Rest::MustEnd
+                RestOfGroup::MustEnd
             }
         }
-        JobStatus::Killed(_) if must_end == MustEnd::Leader => Rest::Gets(libc::SIGTERM),
-        JobStatus::Killed(_) => Rest::MustEnd,
+        JobStatus::Killed(_) if must_end == EndScope::Leader => RestOfGroup::GetsSignal(libc::SIGTERM),
+        JobStatus::Killed(_) => RestOfGroup::MustEnd,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::JobStatus::{Exited, Killed};
-    use super::{MustEnd, Rest, rest_of_group};
+    use super::{EndScope, RestOfGroup, rest_of_group};
     use libc::{SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGSEGV, SIGTERM};
 
     #[test]
     fn the_leaders_end_decides_what_else_must_end() {
-        for (status, only_leader_got, must_end, rest) in [
-            (Exited(1), Some(SIGTERM), MustEnd::Group, Rest::MayLive),
-            (Killed(SIGPIPE), None, MustEnd::Leader, Rest::MayLive),
-            (Killed(SIGINT), None, MustEnd::Leader, Rest::MustEnd),
-            (Killed(SIGTERM), Some(SIGTERM), MustEnd::Group, Rest::Gets(SIGTERM)),
-            (Killed(SIGTERM), Some(SIGHUP), MustEnd::Group, Rest::MustEnd),
-            (Killed(SIGKILL), None, MustEnd::Leader, Rest::Gets(SIGTERM)),
-            (Killed(SIGSEGV), None, MustEnd::Group, Rest::MustEnd),
+        for (status, leader_only_signal, must_end, rest) in [
+            (Exited(1), Some(SIGTERM), EndScope::Group, RestOfGroup::MayLive),
+            (Killed(SIGPIPE), None, EndScope::Leader, RestOfGroup::MayLive),
+            (Killed(SIGINT), None, EndScope::Leader, RestOfGroup::MustEnd),
+            (Killed(SIGTERM), Some(SIGTERM), EndScope::Group, RestOfGroup::GetsSignal(SIGTERM)),
+            (Killed(SIGTERM), Some(SIGHUP), EndScope::Group, RestOfGroup::MustEnd),
+            (Killed(SIGKILL), None, EndScope::Leader, RestOfGroup::GetsSignal(SIGTERM)),
+            (Killed(SIGSEGV), None, EndScope::Group, RestOfGroup::MustEnd),
         ] {
-            assert_eq!(rest_of_group(status, only_leader_got, must_end), rest, "{status:?}");
+            assert_eq!(rest_of_group(status, leader_only_signal, must_end), rest, "{status:?}");
         }
     }
 }

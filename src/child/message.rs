@@ -1,10 +1,9 @@
 //! Messages between wrapper and guard.
 //!
-//! Each message is one packet: it arrives whole, and after those that were sent before. The wrapper can still read the
-//! messages of a guard that is dead.
+//! Each message is one packet, so it arrives whole and in order. The wrapper can still read the messages of a guard that is dead.
 
 use super::end::{JobEndReason, JobStatus, Trigger};
-use super::shared_state::MustEnd;
+use super::shared_state::EndScope;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use std::marker::PhantomData;
@@ -16,11 +15,11 @@ use std::sync::mpsc::TryRecvError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     /// The lock was acquired: start the job.
-    Start,
+    StartJob,
     /// The shared state has changed: read it again.
-    Reread,
+    RereadSharedState,
     /// The run is over.
-    End,
+    Exit,
 }
 
 /// From the parent of the job, or from the job itself before it is executed, to the wrapper.
@@ -35,25 +34,25 @@ pub(super) enum Report {
     /// The first process has ended.
     Ended(JobStatus),
     /// The whole job must end, and has been sent TERM.
-    Termed(Trigger),
+    TermSent(Trigger),
     /// The whole job was sent KILL.
-    Killed(Trigger),
+    KillSent(Trigger),
     /// The processes left in the leader's group were sent KILL after `--kill-after`.
     LeftoversKilled,
     /// All processes in this scope have ended.
-    AllEnded(MustEnd),
+    AllEnded(EndScope),
 }
 
 /// One end of a socket pair, on which `S` is sent and `R` received.
 pub(super) struct Channel<S, R>(OwnedFd, PhantomData<fn(S) -> R>);
 
 /// The wrapper's end.
-pub(super) type ToParent = Channel<Order, Report>;
+pub(super) type ChannelToParent = Channel<Order, Report>;
 
 /// The end used by the guard, and by the job until its exec.
-pub(super) type ToWrapper = Channel<Report, Order>;
+pub(super) type ChannelToWrapper = Channel<Report, Order>;
 
-pub(super) fn channel() -> nix::Result<(ToParent, ToWrapper)> {
+pub(super) fn channel() -> nix::Result<(ChannelToParent, ChannelToWrapper)> {
     let (one, other) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
     Ok((Channel(one, PhantomData), Channel(other, PhantomData)))
 }
@@ -62,32 +61,32 @@ impl<S: Copy, R: Copy> Channel<S, R> {
     /// Sends a message. Never waits, and neither allocates nor takes a lock: the job calls it before its execve(2).
     /// A few hundred bytes at most are ever unread, so there is always room.
     pub(super) fn send(&self, message: S) {
-        let (start, flags) = ((&raw const message).cast(), libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT);
+        let start = (&raw const message).cast();
+        let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
         // SAFETY: the kernel copies the message during the call.
         unsafe { libc::send(self.0.as_raw_fd(), start, size_of::<S>(), flags) };
     }
 
     pub(super) fn receive(&self) -> Result<R, TryRecvError> {
-        self.read(libc::MSG_DONTWAIT)
+        self.receive_with_flags(libc::MSG_DONTWAIT)
     }
 
-    pub(super) fn wait_for(&self) -> Result<R, TryRecvError> {
-        self.read(0)
+    pub(super) fn receive_blocking(&self) -> Result<R, TryRecvError> {
+        self.receive_with_flags(0)
     }
 
-    fn read(&self, flags: i32) -> Result<R, TryRecvError> {
+    fn receive_with_flags(&self, flags: i32) -> Result<R, TryRecvError> {
         let mut message = MaybeUninit::<R>::uninit();
         loop {
             // SAFETY: `message` has room for `size_of::<R>()` bytes.
             let length =
                 unsafe { libc::recv(self.0.as_raw_fd(), message.as_mut_ptr().cast(), size_of::<R>(), flags) };
             match (length, Errno::last()) {
-                // ECONNRESET is returned once if the peer died with unread messages. Those that it sent can still be
-                // read.
+                // ECONNRESET is returned once if the peer died with unread messages. The messages that the peer sent can still be read.
                 (-1, Errno::EINTR | Errno::ECONNRESET) => {}
                 (-1, Errno::EAGAIN) => return Err(TryRecvError::Empty),
                 (length, _) if length.cast_unsigned() == size_of::<R>() => {
-                    // SAFETY: it is an `R`, sent by `send` in a fork of this process, where an `R` has the same bytes.
+                    // SAFETY: the message is an `R`, sent by `send` in a fork of this process, where an `R` has the same bytes.
                     return Ok(unsafe { message.assume_init() });
                 }
                 _ => return Err(TryRecvError::Disconnected),
@@ -104,7 +103,7 @@ impl<S, R> AsFd for Channel<S, R> {
 
 #[cfg(test)]
 mod tests {
-    use super::{JobEndReason, JobStatus, MustEnd, Order, Report, TryRecvError, channel};
+    use super::{EndScope, JobEndReason, JobStatus, Order, Report, TryRecvError, channel};
 
     #[test]
     fn messages_arrive_in_order_even_after_the_sender_dies() {
@@ -114,12 +113,12 @@ mod tests {
             Report::NotRun(JobEndReason::ExecFailed(2)),
             Report::Ended(JobStatus::Exited(255)),
             Report::Ended(JobStatus::Killed(64)),
-            Report::AllEnded(MustEnd::Tree),
+            Report::AllEnded(EndScope::Tree),
         ];
-        ours.send(Order::Start);
-        assert_eq!(theirs.receive(), Ok(Order::Start));
+        ours.send(Order::StartJob);
+        assert_eq!(theirs.receive(), Ok(Order::StartJob));
         // The guard dies before it has read this.
-        ours.send(Order::Reread);
+        ours.send(Order::RereadSharedState);
         for report in reports {
             theirs.send(report);
         }
@@ -128,6 +127,6 @@ mod tests {
             assert_eq!(ours.receive(), Ok(report));
         }
         // Block here: a process that another test has just forked keeps the other end open until its exec.
-        assert_eq!(ours.wait_for(), Err(TryRecvError::Disconnected));
+        assert_eq!(ours.receive_blocking(), Err(TryRecvError::Disconnected));
     }
 }

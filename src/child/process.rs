@@ -8,40 +8,43 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-/// Retry interval and maximum attempts for reading the environment of a process that is inside execve(2).
-const EXECUTING: (Duration, u32) = (Duration::from_micros(100), 20);
+/// The delay before the environment of a process that is inside execve(2) is read again.
+const ENVIRONMENT_RETRY_DELAY: Duration = Duration::from_micros(100);
+
+/// How often the environment of a process is read at most.
+const MAX_ENVIRONMENT_READS: u32 = 20;
 
 /// How many empty or truncated reads of an environment it takes to accept the result. An exec can cut a single read
 /// short.
-const INCOMPLETE: u32 = 8;
+const MAX_INCOMPLETE_READS: u32 = 8;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
     pub(super) pid: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
-    /// All its threads have exited, and its children have been reparented.
-    pub(super) dead: bool,
-    pub(super) stopped: bool,
-    /// When it was forked, in clock ticks since the boot.
-    pub(super) started: u64,
-    /// It is inside execve(2), where its environment is unreadable for about 100 µs.
-    executing: bool,
-    /// It has the name of a run's guard.
+    /// All threads of the process have exited, and its children have been reparented.
+    pub(super) is_dead: bool,
+    pub(super) is_stopped: bool,
+    /// When the process was forked, in clock ticks since the boot.
+    pub(super) start_ticks: u64,
+    /// The process is inside execve(2), where its environment is unreadable for about 100 µs.
+    is_executing: bool,
+    /// The process has the name of a run's guard.
     pub(super) is_guard: bool,
 }
 
 impl Process {
-    /// `None` when there is no such process.
+    /// Reads the process from `/proc`. Returns `None` if there is no such process.
     pub(super) fn read(pid: i32) -> Option<Self> {
         // One read(2) returns the whole file: three system calls per process, where fs::read needs five.
         let mut stat = [0; 1024];
         let length = File::open(format!("/proc/{pid}/stat")).ok()?.read(&mut stat).ok()?;
-        parse(pid, &stat[..length])
+        parse_stat(pid, &stat[..length])
     }
 
     pub(super) fn is_stopped(pid: i32) -> bool {
-        Self::read(pid).is_some_and(|process| process.stopped)
+        Self::read(pid).is_some_and(|process| process.is_stopped)
     }
 }
 
@@ -51,17 +54,17 @@ pub(super) fn has_threads() -> bool {
     fs::metadata("/proc/self/task").is_ok_and(|tasks| tasks.nlink() > 3)
 }
 
-pub(super) fn all() -> Vec<Process> {
-    all_before(BootTime::NEVER).unwrap_or_default()
+pub(super) fn list_all() -> Vec<Process> {
+    list_all_before(BootTime::NEVER).unwrap_or_default()
 }
 
 /// The name of each run's guard.
-pub(super) const GUARD: &std::ffi::CStr = c"redlock-guard";
+pub(super) const GUARD_PROCESS_NAME: &std::ffi::CStr = c"redlock-guard";
 
 /// Lists all processes, or gives up at `limit` and returns `None`. On a busy machine, a 5 ms scan has taken 190 ms.
-pub(super) fn all_before(limit: BootTime) -> Option<Vec<Process>> {
+pub(super) fn list_all_before(limit: BootTime) -> Option<Vec<Process>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+    for entry in fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok) {
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
         found.extend(pid.and_then(Process::read));
         if BootTime::now() >= limit {
@@ -87,34 +90,34 @@ pub fn ancestor_among(pids: &[u32], word: &[u8]) -> Option<u32> {
 }
 
 /// Parses `/proc/PID/stat`. The process name in it may contain spaces and parentheses.
-fn parse(pid: i32, stat: &[u8]) -> Option<Process> {
+fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
     let end = stat.iter().rposition(|byte| *byte == b')')?;
     let text = std::str::from_utf8(&stat[end + 1..]).ok()?;
     let mut fields = text.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
     let group = fields.next()?.parse().ok()?;
-    // Field 20. A process whose first thread has ended is shown as a zombie while the others go on.
+    // Field 20 is the number of threads. A process whose first thread has ended is shown as a zombie while the other threads go on.
     let threads: u32 = fields.nth(20 - 6)?.parse().ok()?;
-    let started = fields.nth(22 - 21).and_then(|ticks| ticks.parse().ok()).unwrap_or_default();
+    let start_ticks = fields.nth(22 - 21).and_then(|ticks| ticks.parse().ok()).unwrap_or_default();
     let ended = matches!(state, "Z" | "X");
     Some(Process {
         pid,
         parent,
         group,
-        dead: ended && threads <= 1,
-        stopped: state == "T",
-        started,
+        is_dead: ended && threads <= 1,
+        is_stopped: state == "T",
+        start_ticks,
         // Field 51 is the address where the environment ends, which is set last. Zombies have none either.
-        executing: !ended && fields.nth(51 - 23) == Some("0"),
-        is_guard: stat[..end].ends_with(GUARD.to_bytes()),
+        is_executing: !ended && fields.nth(51 - 23) == Some("0"),
+        is_guard: stat[..end].ends_with(GUARD_PROCESS_NAME.to_bytes()),
     })
 }
 
 /// Whether the process was started with this environment entry (and has not overwritten it).
 pub(super) fn has_environment(pid: i32, entry: &[u8]) -> bool {
     let mut incomplete = 0;
-    for _ in 0..EXECUTING.1 {
+    for _ in 0..MAX_ENVIRONMENT_READS {
         let Ok(environment) = fs::read(format!("/proc/{pid}/environ")) else { return false };
         if environment.split(|byte| *byte == 0).any(|found| found == entry) {
             return true;
@@ -122,12 +125,12 @@ pub(super) fn has_environment(pid: i32, entry: &[u8]) -> bool {
         if environment.ends_with(b"\0") {
             return false;
         }
-        if Process::read(pid).is_some_and(|process| process.executing) {
-            std::thread::sleep(EXECUTING.0);
+        if Process::read(pid).is_some_and(|process| process.is_executing) {
+            std::thread::sleep(ENVIRONMENT_RETRY_DELAY);
             continue;
         }
         incomplete += 1;
-        if incomplete == INCOMPLETE {
+        if incomplete == MAX_INCOMPLETE_READS {
             return false;
         }
     }
@@ -135,7 +138,7 @@ pub(super) fn has_environment(pid: i32, entry: &[u8]) -> bool {
 }
 
 /// Whether the process has a handler for `signal`.
-pub(super) fn catches(pid: i32, signal: i32) -> bool {
+pub(super) fn has_signal_handler(pid: i32, signal: i32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
@@ -144,23 +147,23 @@ pub(super) fn catches(pid: i32, signal: i32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Process, all, has_environment, parse};
+    use super::{Process, has_environment, list_all, parse_stat};
     use std::process::{Command, Stdio};
 
     #[test]
     fn a_zombie_whose_other_threads_go_on_is_alive() {
         let stat =
             |threads| format!("7 (redlock-guard) Z 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 {threads} 0");
-        assert!(!parse(7, stat(2).as_bytes()).unwrap().dead);
-        let one = parse(7, stat(1).as_bytes()).unwrap();
-        assert!(one.dead && one.is_guard);
+        assert!(!parse_stat(7, stat(2).as_bytes()).unwrap().is_dead);
+        let one = parse_stat(7, stat(1).as_bytes()).unwrap();
+        assert!(one.is_dead && one.is_guard);
     }
 
     #[test]
     fn names_with_parentheses_and_spaces_are_parsed() {
-        let process = parse(7, b"7 (a) b) (c) T 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 1 0").unwrap();
+        let process = parse_stat(7, b"7 (a) b) (c) T 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 1 0").unwrap();
         assert_eq!((process.parent, process.group), (5, 6));
-        assert!(process.stopped && !process.dead && !process.is_guard);
+        assert!(process.is_stopped && !process.is_dead && !process.is_guard);
     }
 
     /// A process that does nothing but execute itself again.
@@ -172,7 +175,8 @@ mod tests {
         let mut child = command.spawn().unwrap();
         let pid = child.id().cast_signed();
         let ends = |line: String| line.ends_with("\x000\0");
-        let (mut looks, mut misses) = (0, 0);
+        let mut looks = 0;
+        let mut misses = 0;
         while !std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(ends) {
             looks += 1;
             misses += u32::from(!has_environment(pid, b"MARK=ours"));
@@ -188,7 +192,7 @@ mod tests {
     #[test]
     fn this_process_is_seen() {
         let me = std::process::id().cast_signed();
-        assert!(all().iter().any(|process| process.pid == me && !process.dead));
+        assert!(list_all().iter().any(|process| process.pid == me && !process.is_dead));
         assert!(Process::read(me).is_some() && Process::read(-1).is_none());
     }
 }

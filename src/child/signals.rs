@@ -17,15 +17,14 @@ pub struct Signals(SignalFd);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrived {
     pub signal: i32,
-    /// The process that sent it; `None`: the kernel (terminal, timer, a child's end).
+    /// The process that sent the signal. It is `None` if the kernel did, for a terminal, a timer or a child's end.
     pub sender: Option<i32>,
-    /// What sigqueue(3) has sent along.
+    /// The value that sigqueue(3) has sent with the signal.
     pub value: Option<usize>,
 }
 
 impl Signals {
-    /// Blocks all signals in this thread and those it will start, and receives them from now on. A fault of our own
-    /// still kills this process: the kernel lets nobody block that SIGSEGV.
+    /// Blocks all signals in this thread and in the threads that it will start, and receives the signals from now on. A crash of our own still kills this process, because the kernel lets nobody block the SIGSEGV of a memory fault.
     pub fn install() -> io::Result<Self> {
         let mask = SigSet::all();
         mask.thread_set_mask()?;
@@ -36,7 +35,7 @@ impl Signals {
         self.0.as_fd()
     }
 
-    fn take(&mut self) -> Option<Arrived> {
+    fn read_next(&mut self) -> Option<Arrived> {
         let info = self.0.read_signal().ok()??;
         log::debug!("received {} from pid {}", signal_name(info.ssi_signo.cast_signed()), info.ssi_pid);
         Some(Arrived {
@@ -48,20 +47,20 @@ impl Signals {
     }
 
     pub fn take_all(&mut self) -> Vec<Arrived> {
-        std::iter::from_fn(|| self.take()).collect()
+        std::iter::from_fn(|| self.read_next()).collect()
     }
 
     /// Handles signals while no job is running: suspends the process on a stop signal, and returns the first fatal
     /// signal.
     pub fn deadly(&mut self) -> Option<i32> {
-        while let Some(arrived) = self.take() {
+        while let Some(arrived) = self.read_next() {
             match arrived.signal {
                 libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => {}
                 // The kernel queues a blocked signal even if it is ignored.
                 signal if was_ignored(signal) => {}
-                signal if is_stop(signal) => sys::stop_as(signal),
+                signal if is_stop_signal(signal) => sys::stop_with_signal(signal),
                 // SIGPIPE from our own write to a closed pipe.
-                _ if arrived.is_ours() => {}
+                _ if arrived.is_from_this_process() => {}
                 signal => return Some(signal),
             }
         }
@@ -70,24 +69,24 @@ impl Signals {
 }
 
 impl Arrived {
-    /// Whether it tells of a child of this process.
+    /// Whether the kernel has sent this signal to report a change in a child of this process.
     pub(super) fn is_about_a_child(self) -> bool {
-        (self.signal, self.sender) == (libc::SIGCHLD, None)
+        self.signal == libc::SIGCHLD && self.sender.is_none()
     }
 
     /// Whether this process raised the signal itself, as with SIGPIPE from a failed write.
-    pub(super) fn is_ours(self) -> bool {
+    pub(super) fn is_from_this_process(self) -> bool {
         self.sender == Some(std::process::id().cast_signed())
     }
 }
 
 /// Whether a terminal stops jobs with `signal`.
-pub(super) const fn is_stop(signal: i32) -> bool {
+pub(super) const fn is_stop_signal(signal: i32) -> bool {
     matches!(signal, libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU)
 }
 
 /// Whether `signal` is a request to terminate. If it ends the leader, the whole group has to end.
-pub(super) const fn asks_to_end(signal: i32) -> bool {
+pub(super) const fn is_termination_signal(signal: i32) -> bool {
     matches!(signal, libc::SIGHUP | libc::SIGINT | libc::SIGQUIT | libc::SIGTERM)
 }
 

@@ -1,13 +1,13 @@
 //! Prepares a job before the lock is acquired, and starts it afterwards.
 
 use super::guard::{Guard, ReleaseLock};
-use super::host::{StartError, become_subreaper, failed, require_proc};
+use super::host::{StartError, become_subreaper, require_proc, to_start_error};
 use super::inherited;
-use super::launch::{Group, Plan, Policy};
+use super::launch::{JobGroup, JobPlan, Policy};
 use super::message::{self, Order};
 use super::parent::Parent;
 use super::process;
-use super::shared_state::{Hold, SharedState};
+use super::shared_state::{SharedState, StartHold};
 use super::shutdown::Shutdown;
 use super::signals::Arrived;
 use super::supervise::Job;
@@ -21,16 +21,15 @@ use std::ffi::CString;
 
 /// A job that is ready to start as soon as there is a lock.
 pub struct Prepared {
-    plan: Plan,
+    plan: JobPlan,
     guard: Option<Guard>,
     terminal: Option<Terminal>,
     /// Children that this process had already.
-    before: Vec<i32>,
+    inherited_pids: Vec<i32>,
 }
 
 impl Prepared {
-    /// Prepares to run `argv`. If `release_lock` is given, forks the guard, which calls it if the wrapper is killed. Must
-    /// be called while the process has one thread.
+    /// Prepares to run `argv`. If `release_lock` is given, forks the guard, which calls `release_lock` if the wrapper is killed. Must be called while the process has one thread.
     pub fn new(
         shared: SharedState,
         argv: &'static [CString],
@@ -41,20 +40,25 @@ impl Prepared {
         if inherited::was_ignored(libc::SIGCHLD) {
             sys::set_ignored(libc::SIGCHLD, false);
         }
-        let before = children();
+        let inherited_pids = child_pids();
         become_subreaper()?;
         let terminal = Terminal::detect();
-        let group = if terminal.is_some() { Group::Shared } else { Group::Own };
-        let plan = Plan { shared, policy, argv, group, wrapper_group: getpgrp() };
+        let group = if terminal.is_some() { JobGroup::Shared } else { JobGroup::Own };
+        let plan = JobPlan { shared, policy, argv, group, wrapper_group: getpgrp() };
         let guard = release_lock.map(|release_lock| Guard::start(plan, release_lock)).transpose();
-        Ok(Self { plan, guard: guard.map_err(failed("cannot fork the guard"))?, terminal, before })
+        Ok(Self {
+            plan,
+            guard: guard.map_err(to_start_error("cannot fork the guard"))?,
+            terminal,
+            inherited_pids,
+        })
     }
 
     /// Reaps orphans during the wait for the lock, as a container's init must. Skips the guard and inherited children.
     pub fn reap_orphans(&self) {
         let guard = self.guard.as_ref().map(|guard| guard.pid);
-        for child in children() {
-            if Some(child) != guard && !self.before.contains(&child) {
+        for child in child_pids() {
+            if Some(child) != guard && !self.inherited_pids.contains(&child) {
                 sys::reap_zombie(child);
             }
         }
@@ -63,26 +67,27 @@ impl Prepared {
     /// Starts the job; the shared state must already hold a lease. `additions` are environment entries (`NAME=value`),
     /// and the first must be unique to this run. `early` holds signals to forward to the job.
     pub fn start(mut self, additions: &[CString], early: Vec<Arrived>) -> Result<Job, StartError> {
-        let alarm = Alarm::new().map_err(failed("cannot create a timer"))?;
+        let alarm = Alarm::new().map_err(to_start_error("cannot create a timer"))?;
         let plan = self.plan;
-        let gets_others_orphans = !self.before.is_empty() || getpid().as_raw() == 1;
+        let gets_others_orphans = !self.inherited_pids.is_empty() || getpid().as_raw() == 1;
         let marker = additions.first().filter(|_| gets_others_orphans).cloned();
-        let others = OtherChildren { before: std::mem::take(&mut self.before), marker };
-        plan.shared.write_additions(additions);
+        let other_children =
+            OtherChildren { inherited_pids: std::mem::take(&mut self.inherited_pids), marker };
+        plan.shared.write_environment_additions(additions);
         plan.shared.allow_start();
-        if plan.group == Group::Shared {
-            plan.shared.hold(Hold::Wrapper);
+        if plan.group == JobGroup::Shared {
+            plan.shared.hold_start(StartHold::Wrapper);
         }
         let parent = if let Some(guard) = self.guard.take() {
-            guard.channel.send(Order::Start);
+            guard.channel.send(Order::StartJob);
             Parent::Guard(guard)
         } else {
-            let (channel, theirs) = message::channel().map_err(failed("cannot create a socket"))?;
-            let leader = plan.launch(&theirs).map_err(failed("cannot fork"))?.as_raw();
-            let shutdown = Box::new(Shutdown::new(plan, leader, others.clone()));
+            let (channel, theirs) = message::channel().map_err(to_start_error("cannot create a socket"))?;
+            let leader = plan.fork_job(&theirs).map_err(to_start_error("cannot fork"))?.as_raw();
+            let shutdown = Box::new(Shutdown::new(plan, leader, other_children.clone()));
             Parent::Wrapper { shutdown, job: Some(channel) }
         };
-        Ok(Job::new(plan, parent, others, alarm, self.terminal.take(), early))
+        Ok(Job::new(plan, parent, other_children, alarm, self.terminal.take(), early))
     }
 }
 
@@ -92,17 +97,21 @@ impl Drop for Prepared {
     fn drop(&mut self) {
         if let Some(guard) = self.guard.take() {
             guard.dismiss();
-            sys::wait_for(guard.pid);
+            sys::wait_for_child(guard.pid);
         }
     }
 }
 
 /// This process's children, of which the caller may have started some: `sh -c 'sleep 5 & exec redlock-run …'`.
-fn children() -> Vec<i32> {
+fn child_pids() -> Vec<i32> {
     let only_look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     if waitid(Id::All, only_look) == Err(Errno::ECHILD) {
         return Vec::new();
     }
     let me = getpid().as_raw();
-    process::all().into_iter().filter(|process| process.parent == me).map(|process| process.pid).collect()
+    process::list_all()
+        .into_iter()
+        .filter(|process| process.parent == me)
+        .map(|process| process.pid)
+        .collect()
 }

@@ -22,8 +22,8 @@ impl Terminal {
         Some(Self { device, modes })
     }
 
-    /// Makes it independent of standard input, which is about to be replaced. Returns false if that fails.
-    pub(super) fn keep_open(&mut self) -> bool {
+    /// Duplicates the terminal's descriptor, because standard input is about to be replaced. Returns false if that fails.
+    pub(super) fn duplicate_descriptor(&mut self) -> bool {
         self.device.as_fd().try_clone_to_owned().map(|own| self.device = Box::new(own)).is_ok()
     }
 
@@ -34,7 +34,7 @@ impl Terminal {
 
     /// Restores the terminal modes after the job was killed. Does nothing in the background, where another job may be
     /// using the terminal. Does not wait for pending output, which ^S can delay for ever.
-    pub(super) fn restore(&self) {
+    pub(super) fn restore_modes(&self) {
         if let Some(modes) = &self.modes
             && tcgetpgrp(&self.device) == Ok(getpgrp())
         {
@@ -48,7 +48,7 @@ impl Terminal {
 /// members.
 pub(super) fn group_is_orphaned(group: Pid) -> bool {
     let session = getsid(None);
-    // The group's leader started the session, so all ancestors are outside of it: cron, ssh, systemd and CI do that.
+    // The group's leader started the session, so all ancestors are outside the session. Cron, ssh, systemd and CI start jobs that way.
     if session == Ok(group) {
         return true;
     }

@@ -1,4 +1,4 @@
-//! The command line that ps(1) shows. The guard replaces the wrapper's, so that `pgrep -f` and `pkill -f` find a run once.
+//! The command line that ps(1) shows. The guard replaces the command line that it inherits from the wrapper, so that `pgrep -f` and `pkill -f` find a run only once.
 
 use std::ffi::{CStr, c_char};
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering::Relaxed};
@@ -17,8 +17,9 @@ pub unsafe fn note_arguments(count: i32, arguments: *mut *mut c_char) {
 
 /// Overwrites the arguments with `title`, or with as much of it as fits. Only for the guard, which has one thread and
 /// reads no arguments.
-pub(super) fn set(title: &CStr) {
-    let (arguments, mut title) = (ARGV.load(Relaxed), title.to_bytes().iter().copied());
+pub(super) fn overwrite(title: &CStr) {
+    let arguments = ARGV.load(Relaxed);
+    let mut title = title.to_bytes().iter().copied();
     for index in 0..ARGC.load(Relaxed) {
         // SAFETY: the arguments of `main` are writable C strings, and the job's own are copies.
         let word = unsafe {

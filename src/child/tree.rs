@@ -3,8 +3,7 @@
 //! Scanning `/proc` takes 30 µs per process: 5 ms on a small host, 150 ms on a large one. So a single scan finds all
 //! descendants, and it runs *before* they have to be killed.
 //!
-//! A pid may be reused right after the scan. So we open a pidfd and then read the process again. It belongs to the job if
-//! its parent is the job's parent, or a live process of the job for which we hold a pidfd.
+//! A pid may be reused right after the scan. So we open a pidfd and then read the process again. The process belongs to the job if its parent is the job's parent, or a live process of the job for which we hold a pidfd.
 
 use super::process::{self, Process};
 use super::sys::{self, PidFd};
@@ -14,11 +13,11 @@ use std::ffi::CString;
 use std::time::Duration;
 
 /// How long before the deadline the scan starts. On a busy machine it has taken 60 ms.
-const AHEAD: Duration = Duration::from_millis(250);
+const SCAN_LEAD_TIME: Duration = Duration::from_millis(250);
 
-struct Member {
+struct TreeMember {
     process: Process,
-    /// `None` where the system has no pidfds, or no more descriptors: then only a direct child can be signalled.
+    /// This is `None` if the system has no pidfds, or no more descriptors. Then only a direct child can be signalled.
     pidfd: Option<PidFd>,
 }
 
@@ -26,26 +25,26 @@ struct Member {
 #[derive(Default)]
 pub(super) struct ProcessTree {
     parent: i32,
-    members: Vec<Member>,
+    members: Vec<TreeMember>,
     /// A zombie was reaped. Its children may have been reparented to `parent` since the scan.
-    reaped: bool,
+    has_reaped_zombie: bool,
 }
 
 /// Which processes of the job get no signal.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Spare {
+pub(super) enum SparedProcesses {
     None,
     /// The guards of runs inside the job, which have a lock to release when their own job is dead.
     Guards,
-    /// Those guards, and the processes to which their wrappers pass a signal on: a second one could abort a clean-up.
+    /// The guards of nested runs, and the processes to which the wrappers of those runs forward a signal. A second signal could abort their clean-up.
     NestedJobs,
 }
 
 impl ProcessTree {
-    /// Finds the children of `parent` that are not among the `others`, and all their descendants. `parent` is this process
+    /// Finds the children of `parent` that are not among the `other_children`, and all their descendants. `parent` is this process
     /// or an unreaped child of it. Reaps zombies among this process's children, except `leader`.
-    pub(super) fn find(parent: i32, leader: i32, others: &OtherChildren) -> Self {
-        Self::find_before(BootTime::NEVER, parent, leader, others).unwrap_or_default()
+    pub(super) fn find(parent: i32, leader: i32, other_children: &OtherChildren) -> Self {
+        Self::find_before(BootTime::NEVER, parent, leader, other_children).unwrap_or_default()
     }
 
     /// Like [`Self::find`], but gives up at `limit` and returns `None`.
@@ -53,29 +52,29 @@ impl ProcessTree {
         limit: BootTime,
         parent: i32,
         leader: i32,
-        others: &OtherChildren,
+        other_children: &OtherChildren,
     ) -> Option<Self> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
-        for process in process::all_before(limit)? {
+        for process in process::list_all_before(limit)? {
             children.entry(process.parent).or_default().push(process);
         }
-        let mut tree = Self { parent, members: Vec::new(), reaped: false };
+        let mut tree = Self { parent, members: Vec::new(), has_reaped_zombie: false };
         for child in children.get(&parent).into_iter().flatten() {
-            if !others.is_of_the_job(child, leader) {
+            if !other_children.belongs_to_job(child, leader) {
                 continue;
             }
-            if child.dead && child.pid != leader {
+            if child.is_dead && child.pid != leader {
                 sys::reap_zombie(child.pid);
-                tree.reaped = true;
+                tree.has_reaped_zombie = true;
             } else {
-                tree.add(*child, None);
+                tree.add_member(*child, None);
             }
         }
         // Parents come before their children, so one pass finds every generation.
         let mut next = 0;
         while let Some(parent) = tree.members.get(next).map(|member| member.process.pid) {
             for child in children.get(&parent).into_iter().flatten() {
-                tree.add(*child, Some(next));
+                tree.add_member(*child, Some(next));
             }
             next += 1;
         }
@@ -83,90 +82,93 @@ impl ProcessTree {
     }
 
     /// Opens a pidfd for a process and adds it, if it still has the parent that was read.
-    fn add(&mut self, found: Process, parent: Option<usize>) {
+    fn add_member(&mut self, found: Process, parent: Option<usize>) {
         let pidfd = PidFd::new(found.pid);
         let Some(process) = Process::read(found.pid) else { return };
         let has_parent = parent.is_some_and(|parent| {
             let parent = &self.members[parent];
-            process.parent == parent.process.pid && parent.pidfd.as_ref().is_some_and(PidFd::lives)
+            process.parent == parent.process.pid && parent.pidfd.as_ref().is_some_and(PidFd::is_alive)
         });
         // The job's orphans become children of `self.parent`.
         if has_parent || process.parent == self.parent {
-            self.members.push(Member { process, pidfd });
+            self.members.push(TreeMember { process, pidfd });
         }
     }
 
     /// Whether a process other than `leader` may remain. One that has just exited counts, since the scan may have missed
     /// its children.
-    pub(super) fn may_have_more_than(&self, leader: i32) -> bool {
-        self.reaped || self.living_besides(leader) > 0
+    pub(super) fn may_have_processes_besides(&self, leader: i32) -> bool {
+        self.has_reaped_zombie || self.count_living_except(leader) > 0
     }
 
-    pub(super) fn living_besides(&self, leader: i32) -> usize {
-        self.members.iter().filter(|member| !member.process.dead && member.process.pid != leader).count()
+    pub(super) fn count_living_except(&self, leader: i32) -> usize {
+        self.members.iter().filter(|member| !member.process.is_dead && member.process.pid != leader).count()
     }
 
-    /// Sends `signal` to all, except to the members of a group that has got it already.
-    pub(super) fn send(&self, signal: i32, except_group: Option<i32>, spare: Spare) {
-        let leaders = if spare == Spare::NestedJobs { self.nested_leaders() } else { Vec::new() };
-        for Member { process, pidfd } in &self.members {
+    /// Sends `signal` to all processes, except those that `spare` names and the members of `except_group`, which has already got the signal.
+    pub(super) fn send_signal(&self, signal: i32, except_group: Option<i32>, spare: SparedProcesses) {
+        let leaders = if spare == SparedProcesses::NestedJobs { self.nested_leaders() } else { Vec::new() };
+        for TreeMember { process, pidfd } in &self.members {
             let is_passed_on = leaders.contains(&process.pid) || leaders.contains(&process.group);
-            if Some(process.group) == except_group || spare != Spare::None && process.is_guard || is_passed_on
+            if Some(process.group) == except_group
+                || spare != SparedProcesses::None && process.is_guard
+                || is_passed_on
             {
                 continue;
             }
             match pidfd {
-                Some(pidfd) => pidfd.send(signal),
-                None if process.parent == std::process::id().cast_signed() && !process.dead => {
-                    sys::send(process.pid, signal);
+                Some(pidfd) => pidfd.send_signal(signal),
+                None if process.parent == std::process::id().cast_signed() && !process.is_dead => {
+                    sys::send_signal(process.pid, signal);
                 }
                 None => {}
             }
         }
     }
 
-    /// The living leaders of the jobs of nested runs. Each is its guard's oldest child; the others are orphans.
+    /// Returns the living leaders of the jobs of nested runs. Each leader is its guard's oldest child; the guard's other children are orphans.
     fn nested_leaders(&self) -> Vec<i32> {
         let all = || self.members.iter().map(|member| &member.process);
         let leader = |guard: &Process| {
-            all().filter(|child| child.parent == guard.pid).min_by_key(|child| (child.started, child.pid))
+            all().filter(|child| child.parent == guard.pid).min_by_key(|child| (child.start_ticks, child.pid))
         };
-        all().filter(|it| it.is_guard).filter_map(leader).filter(|it| !it.dead).map(|it| it.pid).collect()
+        let leaders = all().filter(|process| process.is_guard).filter_map(leader);
+        leaders.filter(|leader| !leader.is_dead).map(|leader| leader.pid).collect()
     }
 }
 
 /// The job's processes, scanned shortly before they have to be killed. Later scans find any that were forked since.
 #[derive(Default)]
-pub(super) struct Snapshot {
+pub(super) struct TreeSnapshot {
     deadline: Option<BootTime>,
     tree: Option<ProcessTree>,
 }
 
-impl Snapshot {
+impl TreeSnapshot {
     /// Takes the snapshot if `deadline` is near. Gives up at `deadline`, so as not to delay the KILL. Returns when to
     /// call it again.
-    pub(super) fn read(
+    pub(super) fn scan_if_due(
         &mut self,
         deadline: BootTime,
         parent: i32,
         leader: i32,
-        others: &OtherChildren,
+        other_children: &OtherChildren,
     ) -> BootTime {
-        let begin = deadline - AHEAD;
+        let begin = deadline - SCAN_LEAD_TIME;
         if self.deadline != Some(deadline) {
             if BootTime::now() < begin {
                 return begin;
             }
-            let tree = ProcessTree::find_before(deadline, parent, leader, others);
+            let tree = ProcessTree::find_before(deadline, parent, leader, other_children);
             *self = Self { deadline: Some(deadline), tree };
         }
         deadline
     }
 
     /// Sends KILL to the processes in the snapshot.
-    pub(super) fn kill(&mut self, spare: Spare) {
+    pub(super) fn kill(&mut self, spare: SparedProcesses) {
         if let Some(tree) = self.tree.take() {
-            tree.send(libc::SIGKILL, None, spare);
+            tree.send_signal(libc::SIGKILL, None, spare);
         }
     }
 }
@@ -174,8 +176,8 @@ impl Snapshot {
 /// Children of this process that do not belong to the job.
 #[derive(Clone, Default)]
 pub(super) struct OtherChildren {
-    /// Children that this process had before the job: never touched.
-    pub(super) before: Vec<i32>,
+    /// Children that this process had before the job. We never touch them.
+    pub(super) inherited_pids: Vec<i32>,
     /// An environment entry that identifies the job's processes. Set only if unrelated orphans can be reparented to us:
     /// when we inherited children, or are a container's init.
     pub(super) marker: Option<CString>,
@@ -183,10 +185,10 @@ pub(super) struct OtherChildren {
 
 impl OtherChildren {
     /// Whether `process`, a child of this one, belongs to the job of `leader`.
-    pub(super) fn is_of_the_job(&self, process: &Process, leader: i32) -> bool {
-        let has = |marker: &CString| process::has_environment(process.pid, marker.as_bytes());
+    pub(super) fn belongs_to_job(&self, process: &Process, leader: i32) -> bool {
+        let has_marker = |marker: &CString| process::has_environment(process.pid, marker.as_bytes());
         process.pid == leader
-            || !self.before.contains(&process.pid)
-                && (process.group == leader || self.marker.as_ref().is_none_or(has))
+            || !self.inherited_pids.contains(&process.pid)
+                && (process.group == leader || self.marker.as_ref().is_none_or(has_marker))
     }
 }

@@ -10,16 +10,16 @@ use super::backstop::Backstop;
 use super::descriptors;
 use super::end::{JobEnd, JobEndReason, Trigger};
 use super::forward::Forwarder;
-use super::job_state::{JobPhase, JobState, UNKILLABLE};
-use super::launch::{Group, Plan};
+use super::job_state::{JobPhase, JobState, UNKILLABLE_TIMEOUT};
+use super::launch::{JobGroup, JobPlan};
 use super::message::Report;
 use super::parent::Parent;
 use super::process::Process;
-use super::shared_state::{Hold, MustEnd};
+use super::shared_state::{EndScope, StartHold};
 use super::signals::{Arrived, Signals};
 use super::sys::{self, Alarm};
 use super::terminal::Terminal;
-use super::tree::{OtherChildren, Snapshot};
+use super::tree::{OtherChildren, TreeSnapshot};
 use crate::clock::BootTime;
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -27,27 +27,33 @@ use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
 /// The wrapper keeps the caller's descriptors for this long, so that a short run does not pay for closing them.
-const SHORT_RUN: Duration = Duration::from_millis(50);
+const DESCRIPTOR_RELEASE_DELAY: Duration = Duration::from_millis(50);
+
+/// A signal that may have been a request to terminate.
+#[derive(Clone, Copy)]
+struct TerminationRequest {
+    signal: i32,
+    arrived_at: BootTime,
+}
 
 pub struct Job {
-    plan: Plan,
+    plan: JobPlan,
     parent: Parent,
-    others: OtherChildren,
+    other_children: OtherChildren,
     alarm: Alarm,
     terminal: Option<Terminal>,
     forwarder: Forwarder,
     backstop: Backstop,
     cutoff_backstop: Backstop,
     /// When to report [`JobEvent::Survives`].
-    survives_at: BootTime,
-    snapshot: Snapshot,
-    /// We have not released [`Hold::Wrapper`] yet, so the job cannot exec.
-    holds: bool,
-    /// When to let go of the caller's descriptors.
-    lets_go_at: BootTime,
+    report_survival_at: BootTime,
+    snapshot: TreeSnapshot,
+    /// We have not released [`StartHold::Wrapper`] yet, so the job cannot exec.
+    holds_start: bool,
+    /// When to release the caller's descriptors.
+    release_descriptors_at: BootTime,
     state: JobState,
-    /// The last signal that may have been a request to terminate, and when it arrived.
-    last_request: Option<(i32, BootTime)>,
+    last_termination_request: Option<TerminationRequest>,
     events: VecDeque<JobEvent>,
 }
 
@@ -58,7 +64,7 @@ pub enum JobEvent {
     Woken,
     /// The whole job must end, and has been sent TERM.
     Termed(Trigger),
-    /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept until it is over.
+    /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept until the job is over.
     Survives,
     /// The guard died, and we are ending the job.
     GuardDied,
@@ -69,9 +75,9 @@ pub enum JobEvent {
 impl Job {
     /// `early` holds the signals that arrived before the job existed.
     pub(super) fn new(
-        plan: Plan,
+        plan: JobPlan,
         parent: Parent,
-        others: OtherChildren,
+        other_children: OtherChildren,
         alarm: Alarm,
         terminal: Option<Terminal>,
         early: Vec<Arrived>,
@@ -79,18 +85,18 @@ impl Job {
         Self {
             plan,
             parent,
-            others,
+            other_children,
             alarm,
             terminal,
             forwarder: Forwarder::new(plan, early),
             backstop: Backstop::default(),
             cutoff_backstop: Backstop::default(),
-            survives_at: BootTime::NEVER,
-            snapshot: Snapshot::default(),
-            holds: plan.group == Group::Shared,
-            lets_go_at: BootTime::now() + SHORT_RUN,
+            report_survival_at: BootTime::NEVER,
+            snapshot: TreeSnapshot::default(),
+            holds_start: plan.group == JobGroup::Shared,
+            release_descriptors_at: BootTime::now() + DESCRIPTOR_RELEASE_DELAY,
             state: JobState::default(),
-            last_request: None,
+            last_termination_request: None,
             events: VecDeque::new(),
         }
     }
@@ -98,29 +104,29 @@ impl Job {
     /// Waits for the next event. Also returns when `event_fd` becomes readable, or at `until`.
     pub fn next(&mut self, signals: &mut Signals, event_fd: BorrowedFd<'_>, until: BootTime) -> JobEvent {
         loop {
-            let next = self.listen();
+            let next = self.process_reports();
             if let Some(event) = self.events.pop_front() {
                 return event;
             }
             // Read signals before checking for the end: if ^C ended the leader, we got SIGINT too, and must wait for the
             // whole group.
-            let child_changed = self.take_signals(signals);
+            let child_changed = self.handle_signals(signals);
             if child_changed && matches!(self.parent, Parent::Wrapper { .. }) {
-                // The child may have exited or stopped after `listen`. We have consumed its SIGCHLD, so check again now.
+                // The child may have exited or stopped after `process_reports`. We have consumed its SIGCHLD, so check again now.
                 continue;
             }
-            if let Some(end) = self.state.end(self.plan.shared) {
+            if let Some(end) = self.state.end_if_over(self.plan.shared) {
                 if let Some(terminal) = self.terminal.as_ref().filter(|_| end.was_killed()) {
-                    terminal.restore();
+                    terminal.restore_modes();
                 }
                 return JobEvent::Over(end);
             }
-            if BootTime::now() >= self.survives_at {
-                self.survives_at = BootTime::NEVER;
+            if BootTime::now() >= self.report_survival_at {
+                self.report_survival_at = BootTime::NEVER;
                 return JobEvent::Survives;
             }
-            let next = next.min(self.survives_at).min(self.let_go_of_descriptors());
-            let next = next.min(self.check_deadline()).min(self.check_cutoff());
+            let next = next.min(self.report_survival_at).min(self.release_descriptors_if_due());
+            let next = next.min(self.enforce_lease_deadline()).min(self.enforce_cutoff());
             let fds = [Some(event_fd), Some(signals.fd()), self.parent.channel().map(AsFd::as_fd)];
             if self.alarm.wait(next.min(until), fds) || BootTime::now() >= until {
                 return JobEvent::Woken;
@@ -139,35 +145,35 @@ impl Job {
     /// [`JobEnd::wrapper_signalled`].
     pub fn stop(&mut self, signal: i32) -> bool {
         let leader = self.pid();
-        let is_there = self.parent.may_signal(leader);
-        if is_there {
-            self.plan.shared.require_end(MustEnd::Group);
-            self.forwarder.send(signal, leader);
+        let has_job = self.parent.may_signal(leader);
+        if has_job {
+            self.plan.shared.require_end(EndScope::Group);
+            self.forwarder.send_signal(signal, leader);
             if Process::is_stopped(leader) {
-                sys::send(leader, libc::SIGCONT);
+                sys::send_signal(leader, libc::SIGCONT);
             }
             self.parent.wake_guard();
         }
-        is_there
+        has_job
     }
 
     /// Ends the whole job as at a time limit. Returns false if there is no job yet.
     pub fn force_end(&self) -> bool {
-        let is_there = self.pid() != 0;
-        if is_there {
+        let has_job = self.pid() != 0;
+        if has_job {
             self.plan.shared.force_end();
             self.parent.wake_guard();
         }
-        is_there
+        has_job
     }
 
-    /// The job's first process; 0 while there is none.
+    /// Returns the pid of the job's first process, or 0 while there is none.
     pub const fn pid(&self) -> i32 {
         self.state.pid()
     }
 
     pub fn left_behind(&self) -> usize {
-        self.parent.tree(self.pid()).living_besides(self.pid())
+        self.parent.tree(self.pid()).count_living_except(self.pid())
     }
 
     /// Tells the guard to end. The caller can do something else before [`Self::wait_for_guard`].
@@ -179,33 +185,33 @@ impl Job {
 
     pub fn wait_for_guard(self) {
         if let Parent::Guard(guard) = self.parent {
-            sys::wait_for(guard.pid);
+            sys::wait_for_child(guard.pid);
         }
     }
 
-    /// The job, or the guard for it, has had its own copies since its fork. Returns when to call it again.
-    fn let_go_of_descriptors(&mut self) -> BootTime {
-        if BootTime::now() >= self.lets_go_at {
-            self.lets_go_at = BootTime::NEVER;
-            if self.terminal.as_mut().is_none_or(Terminal::keep_open) {
-                descriptors::let_go();
+    /// Releases the caller's descriptors once that is due. The job, or the guard on its behalf, has had its own copies since its fork. Returns when to call it again.
+    fn release_descriptors_if_due(&mut self) -> BootTime {
+        if BootTime::now() >= self.release_descriptors_at {
+            self.release_descriptors_at = BootTime::NEVER;
+            if self.terminal.as_mut().is_none_or(Terminal::duplicate_descriptor) {
+                descriptors::release_inherited();
             }
         }
-        self.lets_go_at
+        self.release_descriptors_at
     }
 
     /// Reads the guard's reports or, without a guard, runs the shutdown step itself. Returns when to call it again.
-    fn listen(&mut self) -> BootTime {
-        self.receive_all();
+    fn process_reports(&mut self) -> BootTime {
+        self.receive_reports();
         loop {
             let Parent::Wrapper { shutdown, .. } = &mut self.parent else { return BootTime::NEVER };
             let mut reports = Vec::new();
             let next = shutdown.step(&mut |report| reports.push(report));
             let must_end = self.plan.shared.must_end();
             // Read the channel first: the job's `Started` must be handled before an `Ended` in `reports`.
-            self.receive_all();
+            self.receive_reports();
             for report in reports {
-                self.receive(report);
+                self.handle_report(report);
             }
             if self.plan.shared.must_end() == must_end {
                 return next;
@@ -213,15 +219,15 @@ impl Job {
         }
     }
 
-    fn receive_all(&mut self) {
+    fn receive_reports(&mut self) {
         while let Some(channel) = self.parent.channel() {
             match channel.receive() {
-                Ok(report) => self.receive(report),
+                Ok(report) => self.handle_report(report),
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => match &mut self.parent {
                     Parent::Guard(guard) => {
-                        sys::wait_for(guard.pid);
-                        self.adopt();
+                        sys::wait_for_child(guard.pid);
+                        self.take_over_from_dead_guard();
                     }
                     // The job's end of the channel closes when it execs or dies.
                     Parent::Wrapper { job, .. } => *job = None,
@@ -230,7 +236,7 @@ impl Job {
         }
     }
 
-    fn receive(&mut self, report: Report) {
+    fn handle_report(&mut self, report: Report) {
         match (report, self.state.phase) {
             (Report::Started(pid), JobPhase::Starting) => self.state.phase = JobPhase::Running(pid),
             (Report::NotRun(reason), _) => self.state.phase = JobPhase::Failed(reason),
@@ -251,94 +257,98 @@ impl Job {
                 } else {
                     JobPhase::Ended(pid, status)
                 };
-                if self.last_request.is_some_and(|(signal, at)| status.may_come_of(signal, now.after(at))) {
-                    self.end_was_asked_for();
+                if self.last_termination_request.is_some_and(|request| {
+                    status.may_be_caused_by(request.signal, now.after(request.arrived_at))
+                }) {
+                    self.record_termination_request();
                 }
             }
             (Report::Stopped(signal), JobPhase::Running(pid)) => {
-                if self.forwarder.follows_stop(signal) {
-                    self.plan.shared.set_follows_stop(true);
+                if self.forwarder.should_stop_with_job(signal) {
+                    self.plan.shared.set_wrapper_stops_with_job(true);
                     // Do not stop if the job has already been resumed. If it is resumed later, the guard resumes us too.
                     if Process::is_stopped(pid) {
-                        sys::stop_as(signal);
+                        sys::stop_with_signal(signal);
                     }
-                    self.plan.shared.set_follows_stop(false);
+                    self.plan.shared.set_wrapper_stops_with_job(false);
                 }
             }
-            (Report::Termed(Trigger::Lease), _) => {
-                if !std::mem::replace(&mut self.state.lease_ended_it, true)
-                    && self.state.reason_at_adoption.is_none()
+            (Report::TermSent(Trigger::Lease), _) => {
+                if !std::mem::replace(&mut self.state.was_ended_by_lease, true)
+                    && self.state.reason_at_guard_death.is_none()
                 {
                     self.events.push_back(JobEvent::Termed(Trigger::Lease));
                 }
             }
-            (Report::Termed(trigger), _) => {
-                let is_first = !self.state.lease_ended_it && self.state.reason_at_adoption.is_none();
-                if is_first && self.state.cut_off.replace(trigger).is_none() {
+            (Report::TermSent(trigger), _) => {
+                let is_first = !self.state.was_ended_by_lease && self.state.reason_at_guard_death.is_none();
+                if is_first && self.state.cutoff_trigger.replace(trigger).is_none() {
                     self.events.push_back(JobEvent::Termed(trigger));
                 }
             }
-            (Report::Killed(Trigger::TimeLimit | Trigger::Force), _) => {
-                self.state.cut_down = true;
-                self.survives_at = BootTime::now() + UNKILLABLE;
+            (Report::KillSent(Trigger::TimeLimit | Trigger::Force), _) => {
+                self.state.was_killed_at_cutoff = true;
+                self.report_survival_at = BootTime::now() + UNKILLABLE_TIMEOUT;
             }
-            (Report::Killed(Trigger::Lease), _) => {
-                self.state.lease_ended_it = true;
+            (Report::KillSent(Trigger::Lease), _) => {
+                self.state.was_ended_by_lease = true;
                 self.state.killed_at.get_or_insert_with(BootTime::now);
             }
             (Report::LeftoversKilled, _) => self.state.killed_at = Some(BootTime::now()),
             (Report::AllEnded(must_end), _) => {
-                self.state.has_ended = self.state.has_ended.max(Some(must_end));
+                self.state.ended_scope = self.state.ended_scope.max(Some(must_end));
             }
             (Report::Started(_) | Report::Ended(_) | Report::Stopped(_), _) => {}
         }
     }
 
     /// Handles all pending signals. Returns whether SIGCHLD was among them.
-    fn take_signals(&mut self, signals: &mut Signals) -> bool {
+    fn handle_signals(&mut self, signals: &mut Signals) -> bool {
         let mut arrived = signals.take_all();
         if let Parent::Guard(guard) = &self.parent {
             // A SIGCONT from the guard is meant for the wrapper only: do not forward it.
             arrived.retain(|arrived| (arrived.signal, arrived.sender) != (libc::SIGCONT, Some(guard.pid)));
         }
-        if !self.holds {
+        if !self.holds_start {
             // Read reports after signals: if the job has still not started, it cannot have received these signals through
             // its process group.
-            self.receive_all();
+            self.receive_reports();
         }
-        let (starting, leader) = (matches!(self.state.phase, JobPhase::Starting), self.pid());
+        let starting = matches!(self.state.phase, JobPhase::Starting);
+        let leader = self.pid();
         let child_changed = arrived.iter().any(|arrived| arrived.signal == libc::SIGCHLD);
         // The wait for the lock discards SIGCHLD, so at the start the guard may be stopped without our knowing.
         if child_changed || starting {
-            self.parent.look_after_children(leader);
+            self.parent.resume_guard_and_reap_orphans(leader);
         }
         arrived.retain(|arrived| !arrived.is_about_a_child());
         let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
-        let not_in_group = starting || self.holds;
+        let not_in_group = starting || self.holds_start;
         let requests = self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());
-        if self.holds && !starting {
+        if self.holds_start && !starting {
             // The job has joined our group and we have forwarded the earlier signals, so let it exec. It still blocks all
             // signals, so the kernel merges a standard signal that it received twice.
-            self.holds = false;
-            self.plan.shared.let_go(Hold::Wrapper);
+            self.holds_start = false;
+            self.plan.shared.release_hold(StartHold::Wrapper);
         }
         for signal in requests {
             let hung_up = signal == libc::SIGHUP && self.terminal.as_ref().is_some_and(Terminal::is_hung_up);
             if signal == libc::SIGTERM || hung_up || matches!(self.state.phase, JobPhase::Ended(..)) {
-                self.end_was_asked_for();
+                self.record_termination_request();
             } else {
                 // The job may survive this signal: a daemon reloads on HUP, a prompt discards its line on INT. Decide
                 // later, from the exit status.
-                self.last_request = Some((signal, BootTime::now()));
+                self.last_termination_request =
+                    Some(TerminationRequest { signal, arrived_at: BootTime::now() });
             }
         }
         child_changed
     }
 
     /// Records that a signal asked the job to terminate. Its whole group must then end, not only the leader.
-    fn end_was_asked_for(&mut self) {
+    fn record_termination_request(&mut self) {
         self.state.wrapper_signalled = true;
-        self.plan.shared.require_end(MustEnd::Group);
+        self.plan.shared.require_end(EndScope::Group);
         self.parent.wake_guard();
     }
 }

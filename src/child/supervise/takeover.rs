@@ -4,41 +4,46 @@ use super::{Job, JobEvent};
 use crate::child::backstop::BackstopStep;
 use crate::child::end::{JobEndReason, Trigger};
 use crate::child::job_state::JobPhase;
-use crate::child::launch::Group;
+use crate::child::launch::JobGroup;
 use crate::child::message::Report;
 use crate::child::parent::Parent;
+use crate::child::shared_state::Cutoff;
 use crate::child::shutdown::Shutdown;
 use crate::child::sys;
-use crate::child::tree::{OtherChildren, Spare};
+use crate::child::tree::{OtherChildren, SparedProcesses};
 use crate::clock::BootTime;
 
 impl Job {
     /// Enforces the end of the lease, in case the guard fails to. Returns when to call it again.
-    pub(super) fn check_deadline(&mut self) -> BootTime {
+    pub(super) fn enforce_lease_deadline(&mut self) -> BootTime {
         let gives_up = self.state.gives_up_at();
         let Parent::Guard(guard) = &self.parent else { return gives_up };
-        let (shared, again) = (self.plan.shared, self.plan.policy.half_margin);
-        let (now, term_at) = (BootTime::now(), shared.term_at());
+        let shared = self.plan.shared;
+        let half_margin = self.plan.policy.half_margin;
+        let now = BootTime::now();
+        let term_at = shared.term_at();
         if matches!(self.state.phase, JobPhase::Starting) {
             // The lease can run out before the job starts if the wrapper or the guard was stopped.
             if now >= term_at && shared.forbid_start() {
                 self.state.phase = JobPhase::Failed(JobEndReason::NeverStarted);
                 return now;
             }
-            return term_at.max(now + again);
+            return term_at.max(now + half_margin);
         }
         if !self.plan.policy.stops_on_loss || self.state.only_leftovers_live(self.plan.shared) {
             return gives_up;
         }
-        let (deadline, guard, leader) = (shared.deadline(), guard.pid, self.pid());
-        match self.backstop.due(now, deadline, again) {
+        let deadline = shared.deadline();
+        let guard = guard.pid;
+        let leader = self.pid();
+        match self.backstop.next_step(now, deadline, half_margin) {
             BackstopStep::Nothing => {
-                let others = OtherChildren::default();
-                let next = self.snapshot.read(deadline, guard, leader, &others).min(gives_up);
+                let other_children = OtherChildren::default();
+                let next = self.snapshot.scan_if_due(deadline, guard, leader, &other_children).min(gives_up);
                 if now < term_at {
                     return next.min(term_at);
                 }
-                if !self.state.lease_ended_it {
+                if !self.state.was_ended_by_lease {
                     self.parent.wake_guard();
                 }
                 return next;
@@ -46,56 +51,60 @@ impl Job {
             BackstopStep::KillKnown => {
                 // Make the decision final, even if a renewal succeeds now.
                 shared.stop_by(now);
-                self.receive(Report::Termed(Trigger::Lease));
-                self.receive(Report::Killed(Trigger::Lease));
+                self.handle_report(Report::TermSent(Trigger::Lease));
+                self.handle_report(Report::KillSent(Trigger::Lease));
                 // The leader's pid and group id cannot have been reused: the guard is alive and has not reaped it.
                 if matches!(self.state.phase, JobPhase::Running(_)) {
-                    if self.plan.group == Group::Own {
-                        sys::send(-leader, libc::SIGKILL);
+                    if self.plan.group == JobGroup::Own {
+                        sys::send_signal(-leader, libc::SIGKILL);
                     }
-                    sys::send(leader, libc::SIGKILL);
+                    sys::send_signal(leader, libc::SIGKILL);
                 }
-                self.snapshot.kill(Spare::None);
+                self.snapshot.kill(SparedProcesses::None);
                 self.parent.wake_guard();
             }
             BackstopStep::Wait => {}
-            BackstopStep::KillTree { guard_hangs } => self.parent.replace_guard(leader, guard_hangs),
+            BackstopStep::KillTree { guard_hangs } => {
+                self.parent.kill_job_for_late_guard(leader, guard_hangs);
+            }
         }
-        now + again
+        now + half_margin
     }
 
     /// Enforces the time limit and `stop --force`, in case the guard hangs. Returns when to call it again.
-    pub(super) fn check_cutoff(&mut self) -> BootTime {
-        if !matches!(self.parent, Parent::Guard(_)) || self.state.cut_down {
+    pub(super) fn enforce_cutoff(&mut self) -> BootTime {
+        if !matches!(self.parent, Parent::Guard(_)) || self.state.was_killed_at_cutoff {
             return BootTime::NEVER;
         }
-        let Some((at, trigger)) = self.plan.shared.cutoff() else {
+        let Some(Cutoff { at, trigger }) = self.plan.shared.cutoff() else {
             return self.plan.policy.time_limit.map_or(BootTime::NEVER, |limit| BootTime::now() + limit);
         };
-        let (now, deadline, again) =
-            (BootTime::now(), at + self.plan.policy.kill_after, self.plan.policy.half_margin);
-        match self.cutoff_backstop.due(now, deadline, again) {
+        let now = BootTime::now();
+        let deadline = at + self.plan.policy.kill_after;
+        let half_margin = self.plan.policy.half_margin;
+        match self.cutoff_backstop.next_step(now, deadline, half_margin) {
             BackstopStep::Nothing => return deadline,
-            // The lock is safe, so there is time to be sure. Leftovers alone are the guard's to end.
+            // The lock is safe, so there is time to be sure that the guard hangs. If only leftovers remain, ending them is left to the guard.
             BackstopStep::KillTree { guard_hangs: true }
-                if !matches!(self.state.phase, JobPhase::Ended(..)) || self.state.cut_off.is_some() =>
+                if !matches!(self.state.phase, JobPhase::Ended(..))
+                    || self.state.cutoff_trigger.is_some() =>
             {
-                self.receive(Report::Termed(trigger));
-                self.parent.replace_guard(self.pid(), true);
+                self.handle_report(Report::TermSent(trigger));
+                self.parent.kill_job_for_late_guard(self.pid(), true);
             }
             _ => {}
         }
-        now + again
+        now + half_margin
     }
 
     /// Takes over after the guard has died. The kernel has killed the leader and reparented the job's other processes to
     /// the wrapper, which must now end them.
-    pub(super) fn adopt(&mut self) {
+    pub(super) fn take_over_from_dead_guard(&mut self) {
         self.state.note_guard_death(self.plan.shared);
-        let mut shutdown = Shutdown::new(self.plan, self.pid(), self.others.clone());
+        let mut shutdown = Shutdown::new(self.plan, self.pid(), self.other_children.clone());
         if !self.state.only_leftovers_live(self.plan.shared) {
-            shutdown.end_now();
-            if !self.state.lease_ended_it && self.pid() != 0 {
+            shutdown.handle_guard_death();
+            if !self.state.was_ended_by_lease && self.pid() != 0 {
                 self.events.push_back(JobEvent::GuardDied);
             }
         }

@@ -1,0 +1,65 @@
+//! System calls that wait for children and reap them. They use libc, because nix returns an error for a child that a real-time signal has killed.
+
+use crate::child::end::JobStatus;
+use nix::errno::Errno;
+use nix::sys::wait::waitpid;
+use nix::unistd::Pid;
+
+/// A change in the state of a child, as waitid(2) reports it.
+struct ChildChange {
+    pid: i32,
+    /// The kind of change, one of `CLD_…`.
+    code: i32,
+    /// The exit status or the signal.
+    status: i32,
+}
+
+/// Calls waitid(2) without blocking. Returns `None` if no child has changed.
+fn poll_child_change(kind: libc::idtype_t, pid: i32, options: i32) -> Option<ChildChange> {
+    // SAFETY: `info` is valid when zeroed and outlives the call. waitid either fills the fields read here or leaves them
+    // zero.
+    unsafe {
+        let mut info: libc::siginfo_t = std::mem::zeroed();
+        let done = libc::waitid(kind, pid.unsigned_abs(), &raw mut info, options | libc::WNOHANG);
+        (done == 0 && info.si_pid() != 0).then(|| ChildChange {
+            pid: info.si_pid(),
+            code: info.si_code,
+            status: info.si_status(),
+        })
+    }
+}
+
+/// The signal that has stopped this child since the last call.
+pub(in crate::child) fn take_stop_signal(child: i32) -> Option<i32> {
+    poll_child_change(libc::P_PID, child, libc::WSTOPPED).map(|stop| stop.status)
+}
+
+/// Returns how this child ended, or `None` if it has not. The child stays a zombie.
+pub(in crate::child) fn peek_exit_status(child: i32) -> Option<JobStatus> {
+    poll_child_change(libc::P_PID, child, libc::WEXITED | libc::WNOWAIT).map(
+        |ChildChange { code, status, .. }| match code {
+            libc::CLD_EXITED => JobStatus::Exited(status.try_into().unwrap_or(u8::MAX)),
+            _ => JobStatus::Killed(status),
+        },
+    )
+}
+
+/// Reaps a child if it is a zombie, and returns whether it was.
+pub(in crate::child) fn reap_zombie(child: i32) -> bool {
+    poll_child_change(libc::P_PID, child, libc::WEXITED).is_some()
+}
+
+/// Reaps dead children, stopping at the first one that is in `keep`.
+pub(in crate::child) fn reap_zombies(keep: &[i32]) {
+    while let Some(ChildChange { pid, .. }) = poll_child_change(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
+    {
+        if keep.contains(&pid) || !reap_zombie(pid) {
+            return;
+        }
+    }
+}
+
+/// Waits for a child to end, and reaps it.
+pub(in crate::child) fn wait_for_child(child: i32) {
+    while waitpid(Pid::from_raw(child), None) == Err(Errno::EINTR) {}
+}
