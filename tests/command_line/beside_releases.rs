@@ -254,3 +254,24 @@ fn a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out() {
         waiter.finish().any_output().expect_signal(SIGTERM);
     }
 }
+
+#[test]
+fn a_lock_delay_protects_a_step_of_1_2_0_until_its_release() {
+    for old in with_option("--dry-run") {
+        let server = Server::start();
+        let waiters = Waiters::on(&server);
+        let run = |args: &[&str]| waiters.command_of(&old.program, args);
+        let token = run(&["acquire", "--ttl", "1h", KEY]).finish().stdout_text();
+        let mut step = run(&["--token", token.trim(), "-k", KEY, "-c", SLEEPS]).spawn();
+        step.job();
+        let mut waiter = waiters.wait("waiter", &[], ":");
+        wait_until("the new run waits", SOON, || server.redis.calls("blpop") > 0);
+        server.redis.send(&["FLUSHALL"]);
+        waiter.wait_for_stderr("keeping it closed");
+        step.finish().any_output().expect_status(79);
+        run(&["status", KEY]).finish().stdout_contains("held by a lock delay").expect_status(0);
+        run(&["release", "--token", token.trim(), KEY]).finish().any_output().expect_status(79);
+        assert!(!server.redis.get(KEY).is_some_and(|value| value.contains("delay_for")));
+        waiter.finish().any_output().expect_status(0);
+    }
+}
