@@ -124,8 +124,8 @@ fn a_url_with_a_user_but_no_password_exits_78_with_a_hint() {
 fn conflicting_options_or_a_missing_password_file_exit_78() {
     let server = Server::start();
     refused(&server, with_options(&server, &["-n", "-w", "5"]), 78, &["-n", "-w"]);
-    let file = ["--password-file", "/no/such/file"];
-    refused(&server, with_options(&server, &file), 78, &["/no/such/file"]);
+    let file = ["--password-file", "/etc/no-such-file"];
+    refused(&server, with_options(&server, &file), 78, &["/etc/no-such-file"]);
 }
 
 #[test]
