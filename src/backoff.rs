@@ -29,7 +29,7 @@ impl Backoff {
 
 /// `duration` × U(0.75, 1.25).
 pub fn jitter(duration: Duration) -> Duration {
-    duration * 3 / 4 + up_to(duration / 2)
+    duration * 3 / 4 + random_duration_up_to(duration / 2)
 }
 
 /// A random number below `limit`, which must not be zero.
@@ -38,7 +38,7 @@ pub fn random_below(limit: u32) -> u32 {
 }
 
 /// `duration` × U(0, 1).
-pub fn up_to(duration: Duration) -> Duration {
+pub fn random_duration_up_to(duration: Duration) -> Duration {
     // The low half of a UUID: two fixed bits, then 62 random ones.
     let (_, low) = Uuid::new_v4().as_u64_pair();
     #[allow(clippy::cast_precision_loss)]

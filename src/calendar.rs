@@ -1,6 +1,6 @@
 //! Times of day and dates, as they are stored and shown.
 //!
-//! Reading a time zone can take milliseconds, so a plain run must not call [`local`] or [`zone_named`].
+//! Reading a time zone can take milliseconds, so a plain run must not call [`local`] or [`look_up_zone`].
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 use std::time::SystemTime;
 
 /// The file with this host's time zone.
-pub const HOST_ZONE: &str = "/etc/localtime";
+pub const HOST_ZONE_FILE: &str = "/etc/localtime";
 
 /// Where systems keep their zone data. `TZDIR` is searched first.
 const ZONE_DATA_FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
@@ -27,12 +27,12 @@ fn clamped_timestamp(time: SystemTime) -> Timestamp {
 }
 
 /// Formats `time` as RFC 3339 in whole seconds: `2027-01-08T02:00:00Z`.
-pub fn in_utc(time: SystemTime) -> String {
+pub fn format_utc(time: SystemTime) -> String {
     format!("{:.0}", clamped_timestamp(time))
 }
 
 /// Formats `time` as RFC 3339 in milliseconds: `2027-01-08T02:00:00.250Z`.
-pub fn in_utc_with_millis(time: SystemTime) -> String {
+pub fn format_utc_with_millis(time: SystemTime) -> String {
     format!("{:.3}", clamped_timestamp(time))
 }
 
@@ -44,8 +44,8 @@ pub fn parse(text: &str) -> Option<SystemTime> {
 /// The time in this host's zone, or in UTC if the zone cannot be found.
 pub fn local(time: SystemTime) -> ZonedDateTime {
     static ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
-        let name = std::env::var_os("TZ").unwrap_or_else(|| HOST_ZONE.into());
-        zone_named(&name.to_string_lossy()).map_or(TimeZone::UTC, |zone| zone.time_zone)
+        let name = std::env::var_os("TZ").unwrap_or_else(|| HOST_ZONE_FILE.into());
+        look_up_zone(&name.to_string_lossy()).map_or(TimeZone::UTC, |zone| zone.time_zone)
     });
     clamped_timestamp(time).to_zoned_datetime(ZONE.clone())
 }
@@ -81,7 +81,7 @@ impl From<TimeZone> for Zone {
 /// Looks up a value of `TZ`: the name of a zone, a POSIX rule, or the path of a file.
 ///
 /// jiff has a function for this, but it reads whatever file the value names to its end, even `/dev/zero`.
-pub fn zone_named(value: &str) -> Option<Zone> {
+pub fn look_up_zone(value: &str) -> Option<Zone> {
     let name = value.trim_start_matches(':');
     // An image without zone data may still name UTC.
     if ["UTC", "Etc/UTC"].iter().any(|utc| utc.eq_ignore_ascii_case(name)) {
@@ -124,20 +124,20 @@ pub fn read_zone_file(path: &Path) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{in_utc, in_utc_with_millis, parse};
+    use super::{format_utc, format_utc_with_millis, parse};
     use std::time::{Duration, SystemTime};
 
     #[test]
     fn times_are_cut_not_rounded_and_are_read_back() {
         let time = SystemTime::UNIX_EPOCH + Duration::from_micros(59_999_900);
-        assert_eq!(in_utc(time), "1970-01-01T00:00:59Z");
-        assert_eq!(in_utc_with_millis(time), "1970-01-01T00:00:59.999Z");
+        assert_eq!(format_utc(time), "1970-01-01T00:00:59Z");
+        assert_eq!(format_utc_with_millis(time), "1970-01-01T00:00:59.999Z");
         assert_eq!(parse("1970-01-01T01:00:59.9999+01:00"), Some(time));
         assert_eq!(parse("1970-01-01"), None);
     }
 
     #[test]
     fn a_time_beyond_the_calendar_is_shown_as_its_end() {
-        assert!(in_utc(SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 50)).starts_with("9999-12-3"));
+        assert!(format_utc(SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 50)).starts_with("9999-12-3"));
     }
 }

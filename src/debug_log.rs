@@ -6,10 +6,10 @@
 //! No thread may exist when a process forks, so lines wait in the queue until [`start_writing`] is called. The guard is
 //! forked before that call. So the guard never has the file, and what it logs is not written.
 
-use crate::calendar::in_utc_with_millis;
+use crate::calendar::format_utc_with_millis;
 use crate::escape::quote;
 use crate::stderr::{reason, say};
-use crate::threads::{are_refused, spawn_quiet};
+use crate::threads::{spawn_with_signals_blocked, threads_need_seccomp_filter};
 use log::{LevelFilter, Log, Metadata, Record};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::fs::File;
@@ -23,7 +23,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Mutex, Once, OnceLock};
 use std::time::{Duration, SystemTime};
 
-pub const VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
+pub const PATH_VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
 
 /// How many lines the queue holds; further lines are dropped. The queue fills up only if the file is much slower than Redis.
 const QUEUE_LENGTH: usize = 1024;
@@ -59,7 +59,7 @@ enum Destination {
 
 /// Turns the log on if the variable names a file. Starts no thread, and opens nothing.
 pub fn init() {
-    let Some(path) = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()) else { return };
+    let Some(path) = std::env::var_os(PATH_VARIABLE).filter(|path| !path.is_empty()) else { return };
     let (queue, entries) = sync_channel(QUEUE_LENGTH);
     let log = LOG.get_or_init(|| DebugLog {
         path: std::path::absolute(&path).unwrap_or_else(|_| path.into()),
@@ -77,7 +77,7 @@ pub fn start_writing() {
     static STARTED: Once = Once::new();
     let Some(log) = LOG.get() else { return };
     STARTED.call_once(|| {
-        if let Err(error) = spawn_quiet("debug log", || log.write_entries_for_ever()) {
+        if let Err(error) = spawn_with_signals_blocked("debug log", || log.write_entries_for_ever()) {
             log.warn_once(&error);
         }
     });
@@ -86,7 +86,7 @@ pub fn start_writing() {
 /// Writes the lines so far, and leaves no thread behind. For a long sleep that comes before a fork.
 pub fn write_before_fork() {
     // Where threads need a seccomp filter, the job would inherit it.
-    let Some(log) = LOG.get().filter(|_| !are_refused()) else { return };
+    let Some(log) = LOG.get().filter(|_| !threads_need_seccomp_filter()) else { return };
     let write_queued = || {
         // If this fails, the lines stay in the queue, and the writing thread reports the error.
         let (Ok(destination), Ok(entries)) = (Destination::open(&log.path), log.entries.lock()) else {
@@ -94,7 +94,7 @@ pub fn write_before_fork() {
         };
         entries.try_iter().for_each(|entry| drop(destination.write(&entry)));
     };
-    if let Ok(thread) = spawn_quiet("debug log", write_queued) {
+    if let Ok(thread) = spawn_with_signals_blocked("debug log", write_queued) {
         let _ = thread.join();
     }
 }
@@ -112,7 +112,7 @@ impl Log for DebugLog {
 
     fn log(&self, record: &Record<'_>) {
         if self.enabled(record.metadata()) {
-            let time = in_utc_with_millis(SystemTime::now());
+            let time = format_utc_with_millis(SystemTime::now());
             let line = format!("{time} [{}] {}\n", std::process::id(), record.args());
             let _ = self.queue.try_send(Entry::Line(line));
         }
@@ -146,7 +146,7 @@ impl DebugLog {
             let path = quote(self.path.as_os_str().as_bytes());
             let has_no_reader = error.raw_os_error() == Some(libc::ENXIO);
             let why = if has_no_reader { "nobody reads it".to_owned() } else { reason(error) };
-            say(&format!("cannot write the debug log {path}: {why}; correct or unset {VARIABLE}"));
+            say(&format!("cannot write the debug log {path}: {why}; correct or unset {PATH_VARIABLE}"));
         }
     }
 }

@@ -8,6 +8,6 @@ compile_error!("redlock-run can be built for Linux only: it needs that kernel to
 #[unsafe(no_mangle)]
 extern "C" fn main(argc: i32, argv: *mut *mut std::ffi::c_char) -> i32 {
     // SAFETY: the C library has passed `argc` and `argv`.
-    unsafe { redlock_run::child::note_arguments(argc, argv) };
+    unsafe { redlock_run::child::record_argv(argc, argv) };
     redlock_run::main()
 }

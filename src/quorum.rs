@@ -53,7 +53,7 @@ impl Votes {
     }
 
     /// Whether a majority has voted, for either side.
-    pub const fn most_voted(self) -> bool {
+    pub const fn has_majority_voted(self) -> bool {
         Quorum::of(self.nodes).is_reached_by(self.yes + self.no)
     }
 

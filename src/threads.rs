@@ -3,7 +3,7 @@
 //! Docker before 20.10.10 rejects clone3 with EPERM, but the C library falls back to clone(2) only on ENOSYS. So we add
 //! a seccomp filter that returns ENOSYS. The filter cannot be removed, and child processes inherit it. The job does
 //! not, because its parent, the guard, is forked before the first thread starts. For that reason `--no-guard` is
-//! refused in such a container ([`are_refused`]).
+//! refused in such a container ([`threads_need_seccomp_filter`]).
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow};
@@ -13,7 +13,7 @@ use std::thread::{Builder, JoinHandle};
 
 /// Spawns a thread that never handles a signal: every signal is blocked in it from its first
 /// instruction (also SIGTTOU, so that `stty tostop` cannot stop a writer in the background).
-pub fn spawn_quiet<T: Send + 'static>(
+pub fn spawn_with_signals_blocked<T: Send + 'static>(
     name: &str,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
@@ -31,7 +31,7 @@ pub fn spawn_quiet<T: Send + 'static>(
 }
 
 /// Whether starting a thread requires the seccomp filter, which our children would inherit.
-pub fn are_refused() -> bool {
+pub fn threads_need_seccomp_filter() -> bool {
     let is_refused = |error: io::Error| error.raw_os_error() == Some(libc::EPERM);
     // Try to start a thread, because an older C library does not use clone3.
     clone3_is_forbidden() && Builder::new().spawn(|| {}).is_err_and(is_refused)

@@ -3,7 +3,7 @@
 use super::message;
 use super::shared_state::SharedState;
 use super::sys::{self, Alarm};
-use crate::threads::spawn_quiet;
+use crate::threads::spawn_with_signals_blocked;
 use nix::sys::eventfd::EventFd;
 use nix::sys::prctl;
 use nix::sys::signal::SigSet;
@@ -46,7 +46,7 @@ pub(super) fn become_subreaper() -> Result<(), StartError> {
 }
 
 /// Makes the system calls with which a run prepares its job, and returns the first that fails.
-pub fn try_host() -> Result<(), StartError> {
+pub fn check_host_support() -> Result<(), StartError> {
     require_proc()?;
     become_subreaper()?;
     let _ = prctl::set_child_subreaper(false);
@@ -60,7 +60,7 @@ pub fn try_host() -> Result<(), StartError> {
         ForkResult::Child => sys::exit_now(0),
         ForkResult::Parent { child } => sys::wait_for_child(child.as_raw()),
     }
-    let _ = spawn_quiet("trial", || {})
+    let _ = spawn_with_signals_blocked("trial", || {})
         .map_err(to_start_error("cannot start a thread, and so could not renew a lock"))?
         .join();
     Ok(())

@@ -1,7 +1,7 @@
 //! Records the signal and descriptor state inherited from the caller, so that it can be restored for the job.
 //!
 //! The program has no Rust `main`, because Rust's runtime would first ignore SIGPIPE and open `/dev/null` on closed
-//! standard descriptors, losing the original state. [`note`] records the state and then makes the same two changes. (The
+//! standard descriptors, losing the original state. [`record_inherited_state`] records the state and then makes the same two changes. (The
 //! runtime also reads `/proc/self/maps` for its stack overflow message, which takes a twentieth of a run.)
 
 use super::sys;
@@ -29,7 +29,7 @@ struct InheritedState {
 static INHERITED_STATE: OnceLock<InheritedState> = OnceLock::new();
 
 /// Records the inherited state; call it at startup. Without this call, as in unit tests, defaults are assumed.
-pub fn note() {
+pub fn record_inherited_state() {
     let state = InheritedState {
         ignored_signals: CHANGED_SIGNALS.into_iter().filter(|signal| sys::is_ignored(*signal)).collect(),
         closed_fds: (0..3).filter(|fd| sys::is_closed(*fd)).collect(),

@@ -76,7 +76,7 @@ pub(super) fn list_all_before(limit: BootTime) -> Option<Vec<Process>> {
 
 /// The nearest ancestor of this process that is among `pids`, and whose command line has `word` in it. Reads each
 /// ancestor only once, because `pids` may be hundreds of readers.
-pub fn ancestor_among(pids: &[u32], word: &[u8]) -> Option<u32> {
+pub fn nearest_ancestor_among(pids: &[u32], word: &[u8]) -> Option<u32> {
     if pids.is_empty() {
         return None;
     }

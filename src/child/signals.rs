@@ -15,7 +15,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 pub struct Signals(SignalFd);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Arrived {
+pub struct ReceivedSignal {
     pub signal: i32,
     /// The process that sent the signal. It is `None` if the kernel did, for a terminal, a timer or a child's end.
     pub sender: Option<i32>,
@@ -35,10 +35,10 @@ impl Signals {
         self.0.as_fd()
     }
 
-    fn read_next(&mut self) -> Option<Arrived> {
+    fn read_next(&mut self) -> Option<ReceivedSignal> {
         let info = self.0.read_signal().ok()??;
         log::debug!("received {} from pid {}", signal_name(info.ssi_signo.cast_signed()), info.ssi_pid);
-        Some(Arrived {
+        Some(ReceivedSignal {
             signal: info.ssi_signo.cast_signed(),
             // Only the kernel can use a positive code.
             sender: (info.ssi_code <= 0).then_some(info.ssi_pid.cast_signed()),
@@ -46,13 +46,13 @@ impl Signals {
         })
     }
 
-    pub fn take_all(&mut self) -> Vec<Arrived> {
+    pub fn take_all(&mut self) -> Vec<ReceivedSignal> {
         std::iter::from_fn(|| self.read_next()).collect()
     }
 
     /// Handles signals while no job is running: suspends the process on a stop signal, and returns the first fatal
     /// signal.
-    pub fn deadly(&mut self) -> Option<i32> {
+    pub fn take_fatal_signal(&mut self) -> Option<i32> {
         while let Some(arrived) = self.read_next() {
             match arrived.signal {
                 libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => {}
@@ -68,7 +68,7 @@ impl Signals {
     }
 }
 
-impl Arrived {
+impl ReceivedSignal {
     /// Whether the kernel has sent this signal to report a change in a child of this process.
     pub(super) fn is_about_a_child(self) -> bool {
         self.signal == libc::SIGCHLD && self.sender.is_none()

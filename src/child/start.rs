@@ -9,7 +9,7 @@ use super::parent::Parent;
 use super::process;
 use super::shared_state::{SharedState, StartHold};
 use super::shutdown::Shutdown;
-use super::signals::Arrived;
+use super::signals::ReceivedSignal;
 use super::supervise::Job;
 use super::sys::{self, Alarm};
 use super::terminal::Terminal;
@@ -20,7 +20,7 @@ use nix::unistd::{getpgrp, getpid};
 use std::ffi::CString;
 
 /// A job that is ready to start as soon as there is a lock.
-pub struct Prepared {
+pub struct PreparedJob {
     plan: JobPlan,
     guard: Option<Guard>,
     terminal: Option<Terminal>,
@@ -28,7 +28,7 @@ pub struct Prepared {
     inherited_pids: Vec<i32>,
 }
 
-impl Prepared {
+impl PreparedJob {
     /// Prepares to run `argv`. If `release_lock` is given, forks the guard, which calls `release_lock` if the wrapper is killed. Must be called while the process has one thread.
     pub fn new(
         shared: SharedState,
@@ -66,7 +66,7 @@ impl Prepared {
 
     /// Starts the job; the shared state must already hold a lease. `additions` are environment entries (`NAME=value`),
     /// and the first must be unique to this run. `early` holds signals to forward to the job.
-    pub fn start(mut self, additions: &[CString], early: Vec<Arrived>) -> Result<Job, StartError> {
+    pub fn start(mut self, additions: &[CString], early: Vec<ReceivedSignal>) -> Result<Job, StartError> {
         let alarm = Alarm::new().map_err(to_start_error("cannot create a timer"))?;
         let plan = self.plan;
         let gets_others_orphans = !self.inherited_pids.is_empty() || getpid().as_raw() == 1;
@@ -93,7 +93,7 @@ impl Prepared {
 
 /// If the job was never started, ends and reaps the guard. A guard that we left behind would become a child of init,
 /// and a container's init might never reap it.
-impl Drop for Prepared {
+impl Drop for PreparedJob {
     fn drop(&mut self) {
         if let Some(guard) = self.guard.take() {
             guard.dismiss();

@@ -10,7 +10,7 @@ static ARGC: AtomicUsize = AtomicUsize::new(0);
 ///
 /// # Safety
 /// `count` and `arguments` must be those of C's `main`.
-pub unsafe fn note_arguments(count: i32, arguments: *mut *mut c_char) {
+pub unsafe fn record_argv(count: i32, arguments: *mut *mut c_char) {
     ARGC.store(count.try_into().unwrap_or(0), Relaxed);
     ARGV.store(arguments, Relaxed);
 }

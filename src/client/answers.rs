@@ -38,7 +38,7 @@ impl<T> Answers<T> {
     }
 
     /// Whether a majority has given a reply or a definite refusal.
-    pub fn most_replied(&self) -> bool {
+    pub fn majority_has_replied(&self) -> bool {
         self.has_majority(|answer| !answer.is_err_and(|fault| fault.kind.is_temporary()))
     }
 
@@ -115,7 +115,7 @@ mod tests {
         ] {
             let answers = answers(nodes);
             assert_eq!(answers.has_majority(|answer| answer == Ok(&true)), most_say_yes, "{nodes}");
-            assert_eq!(answers.most_replied(), most_replied, "{nodes}");
+            assert_eq!(answers.majority_has_replied(), most_replied, "{nodes}");
             assert_eq!(answers.too_many_failed(), too_many_failed, "{nodes}");
         }
     }

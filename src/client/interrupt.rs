@@ -24,9 +24,9 @@ impl<T: AsFd> Interrupt for T {
 }
 
 /// An [`Interrupt`] that never interrupts. It is meant for clean-up, which has a short deadline anyway.
-pub struct Never;
+pub struct NoInterrupt;
 
-impl Interrupt for Never {
+impl Interrupt for NoInterrupt {
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         None
     }

@@ -6,15 +6,15 @@ use super::cluster::{Cluster, ClusterMember, preferred_hosts};
 use super::fault::{Fault, FaultKind};
 use super::interrupt::Interrupt;
 use super::nodes::Nodes;
-use super::request::{MEMBERS, Question};
+use super::request::{CLUSTER_NODES, ServerQuestion};
 use super::topology::cluster_of;
 use crate::clock::BootTime;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const HASH_SLOTS: usize = 16384;
 
-const PREFERRED_HOSTS: Question<HashMap<String, String>> =
-    Question { command: &["cluster"], words: &["SHARDS"], read: |reply| Ok(preferred_hosts(reply)) };
+const PREFERRED_HOSTS: ServerQuestion<HashMap<String, String>> =
+    ServerQuestion { command: &["cluster"], words: &["SHARDS"], read: |reply| Ok(preferred_hosts(reply)) };
 
 /// The masters that may have keys, as they describe themselves at one moment.
 pub struct Layout {
@@ -50,7 +50,8 @@ impl Layout {
                     other => other,
                 }
             };
-            let question = |master| (Server { node: index, master: Some(locate(nodes, master)) }, MEMBERS);
+            let question =
+                |master| (Server { node: index, master: Some(locate(nodes, master)) }, CLUSTER_NODES);
             let questions: Vec<_> = cluster.masters_with_slots().map(question).collect();
             let answers = nodes.ask_servers(&questions, BootTime::NEVER, interrupt)?;
             let may_prefer_names = hosts.is_empty() && cluster.0.iter().any(|member| member.name.is_some());
@@ -115,7 +116,7 @@ impl Layout {
     }
 
     /// What has moved between this layout and a `later` one.
-    pub fn moves_until(&self, later: &Self) -> Moves {
+    pub fn slot_moves_until(&self, later: &Self) -> Moves {
         let mut hash_slots = BTreeMap::new();
         for hash_slot in 0..HASH_SLOTS {
             let mut master_ids: Vec<&String> = Vec::new();
@@ -138,7 +139,7 @@ impl Moves {
     ///
     /// A pass can miss only a key that moves during it. A key that makes one move cannot do so during both passes, so two
     /// passes are enough even in the middle of a long resharding, unless a hash slot makes two different moves.
-    pub fn leave_nothing_unseen(&self, previous: Option<&Self>) -> bool {
+    pub fn all_keys_were_seen(&self, previous: Option<&Self>) -> bool {
         let Some(previous) = previous else { return self.hash_slots.is_empty() && !self.has_new_epoch };
         let is_one_move = |(hash_slot, master_ids)| {
             previous.hash_slots.get(hash_slot).is_none_or(|before| before == master_ids)
@@ -186,9 +187,9 @@ mod tests {
             ([start, moved, ["0-8", "10", "9"]], false, false),
         ] {
             let [before, between, after] = layouts.map(layout);
-            let first = before.moves_until(&between);
-            let second = between.moves_until(&after);
-            let found = (first.leave_nothing_unseen(None), second.leave_nothing_unseen(Some(&first)));
+            let first = before.slot_moves_until(&between);
+            let second = between.slot_moves_until(&after);
+            let found = (first.all_keys_were_seen(None), second.all_keys_were_seen(Some(&first)));
             assert_eq!(found, (is_one_enough, are_two_enough), "{layouts:?}");
         }
     }

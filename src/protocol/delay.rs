@@ -1,7 +1,7 @@
 //! Closing a lock that Redis has forgotten, while its holder's job may still run.
 
 use super::script::DELAY;
-use super::{Occupancy, TO_HOLD, split_first_word};
+use super::{COMMANDS_TO_HOLD, Occupancy, split_first_word};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
 use crate::key::{Key, KeyNames};
@@ -44,7 +44,7 @@ impl Request for StoreDelay<'_> {
         }
     }
 
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (self.key, TO_HOLD)
+    fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, COMMANDS_TO_HOLD)
     }
 }

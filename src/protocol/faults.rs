@@ -5,7 +5,7 @@ use crate::escape::{escape, quote};
 use crate::key::{Key, SideKey};
 
 /// Builds the fault for a server that has run a script, but not with the result that Redis gives.
-pub fn unlike_redis(step: &str) -> Fault {
+pub fn incompatible_server_fault(step: &str) -> Fault {
     Fault::new(
         FaultKind::NotRedis,
         format!("the server does not run Lua scripts as Redis does: it did not {step}"),

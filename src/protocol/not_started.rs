@@ -1,6 +1,6 @@
 //! Recording a start of `--schedule` whose command cannot be run.
 
-use super::TO_HOLD;
+use super::COMMANDS_TO_HOLD;
 use super::script::{RECORD_NOT_STARTED, to_json};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
@@ -22,7 +22,7 @@ impl Request for RecordNotStarted<'_> {
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
         let record = to_json(self.record);
         let tick = self.tick;
-        let [ttl, near, lead] = [tick.period().memory(), tick.near(), tick.lead()].map(millis);
+        let [ttl, near, lead] = [tick.period().record_ttl(), tick.near(), tick.lead()].map(millis);
         let mut cmd = RECORD_NOT_STARTED.eval(self.key, names);
         cmd.arg(record.trim_start_matches(|sign| sign != ','));
         cmd.arg(&[ttl, tick.earliest_start(), tick.at, near, lead, tick.coming.schedule]).take()
@@ -32,7 +32,7 @@ impl Request for RecordNotStarted<'_> {
         Ok(())
     }
 
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (self.key, TO_HOLD)
+    fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, COMMANDS_TO_HOLD)
     }
 }

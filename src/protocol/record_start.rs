@@ -1,7 +1,7 @@
 //! Recording the start of a run.
 
 use super::script::{RECORD_START, to_json};
-use super::{TO_HOLD, reply_text};
+use super::{COMMANDS_TO_HOLD, reply_text};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
 use crate::key::{Key, KeyNames};
@@ -22,7 +22,7 @@ impl Request for RecordStart<'_> {
     type Reply = bool;
 
     fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let tick_ttl = self.period.map_or(0, |period| millis(period.memory()));
+        let tick_ttl = self.period.map_or(0, |period| millis(period.record_ttl()));
         RECORD_START
             .eval(self.key, names)
             .arg(self.token.to_string())
@@ -39,7 +39,7 @@ impl Request for RecordStart<'_> {
         }
     }
 
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (self.key, TO_HOLD)
+    fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, COMMANDS_TO_HOLD)
     }
 }

@@ -1,7 +1,7 @@
 //! The wait queue: how an attempt enters it, how a waiter leaves it, and how a waiter is woken.
 
 use super::script::{LEAVE_QUEUE, WAKE_WAITERS};
-use super::{TO_HOLD, YesNoRequest, reply_text, split_first_word};
+use super::{COMMANDS_TO_HOLD, YesNoRequest, reply_text, split_first_word};
 use crate::client::{Fault, Request};
 use crate::duration::millis;
 use crate::key::{Key, KeyNames};
@@ -129,8 +129,8 @@ impl Request for Leave<'_> {
         Ok(parse_ticket(&reply))
     }
 
-    fn needs(&self) -> (&Key, &'static [&'static str]) {
-        (self.key, TO_HOLD)
+    fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
+        (self.key, COMMANDS_TO_HOLD)
     }
 }
 

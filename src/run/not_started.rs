@@ -1,13 +1,13 @@
 //! A start of `--schedule` whose command is missing or not executable. Without a record of it, monitoring would never
 //! learn of a new job whose command is not in cron's `PATH`.
 
-use crate::client::{Never, Nodes};
+use crate::client::{NoInterrupt, Nodes};
 use crate::clock::BootTime;
 use crate::config::RunConfig;
 use crate::duration::{millis, millis_since_1970};
 use crate::exit_status::ExitStatus;
 use crate::protocol::RecordNotStarted;
-use crate::secrets::only_name;
+use crate::secrets::program_name_only;
 use crate::stored::{Holder, Record, RecordedEnd};
 use std::time::SystemTime;
 
@@ -24,8 +24,11 @@ pub(super) fn record_failed_start(config: &RunConfig, nodes: &mut Nodes, status:
         splay,
         ..Record::new(0, ended, RecordedEnd::Status(status as u8), holder)
     };
-    let _ =
-        nodes.ask(RecordNotStarted { key: config.options.key(), tick, record }, BootTime::NEVER, &mut Never);
+    let _ = nodes.ask(
+        RecordNotStarted { key: config.options.key(), tick, record },
+        BootTime::NEVER,
+        &mut NoInterrupt,
+    );
 }
 
 /// Returns the program name to store for `command`.
@@ -33,7 +36,7 @@ pub(super) fn record_failed_start(config: &RunConfig, nodes: &mut Nodes, status:
 /// A command that cannot be found may be a whole shell line, an assignment or a URL, so only its first word is stored. The
 /// rest may contain a password.
 fn program_name(command: &[u8]) -> String {
-    let name = only_name(command);
+    let name = program_name_only(command);
     let name = String::from_utf8_lossy(&name);
     Holder::new("", "", 0, name.rsplit('/').next().unwrap_or(&name), None).program
 }

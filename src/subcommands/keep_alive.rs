@@ -2,7 +2,7 @@
 
 use super::names::LockNames;
 use super::redis_access::RedisAccess;
-use crate::child::{Background, Watched};
+use crate::child::{Background, WatchedProcess};
 use crate::cli::AcquireArgs;
 use crate::config;
 use crate::escape::quote;
@@ -23,7 +23,7 @@ pub(super) struct KeepAlive {
     pub(super) lease: Duration,
     background: Background,
     /// The process of `--pid`.
-    owner: Option<Watched>,
+    owner: Option<WatchedProcess>,
     /// Becomes readable when the process of `--pid` exits.
     owner_exit: Option<OwnedFd>,
 }
@@ -41,7 +41,8 @@ impl KeepAlive {
         check_keep_alive_is_possible(option, names)?;
         let lease = config::ttl(None)?;
         let background = Background::fork().context("cannot fork")?;
-        let owner_exit = owner.as_ref().map(Watched::exit_fd).transpose().context(CANNOT_WATCH_MESSAGE)?;
+        let owner_exit =
+            owner.as_ref().map(WatchedProcess::exit_fd).transpose().context(CANNOT_WATCH_MESSAGE)?;
         Ok(Some(Self { lease, background, owner, owner_exit }))
     }
 
@@ -59,7 +60,7 @@ impl KeepAlive {
 
     /// The number that `--pid` gave, if that process has exited.
     pub(super) fn exited_owner(&self) -> Option<i32> {
-        self.owner.as_ref().filter(|owner| owner.has_exited()).map(Watched::pid)
+        self.owner.as_ref().filter(|owner| owner.has_exited()).map(WatchedProcess::pid)
     }
 
     /// Lets the caller go on, and renews the lock until it is gone, `--ttl` is over, or `redis.signals` is readable.
@@ -81,7 +82,7 @@ impl KeepAlive {
 }
 
 /// The process that `--pid` names.
-fn watch_owner_process(text: &OsStr) -> Result<Watched, UserError> {
+fn watch_owner_process(text: &OsStr) -> Result<WatchedProcess, UserError> {
     let Some(pid) = text.to_str().and_then(|text| text.parse::<i32>().ok()).filter(|pid| *pid > 0) else {
         let advice = if text == "0" {
             "$PPID is 0 if the parent is outside the container; use --keep-alive there"
@@ -94,7 +95,7 @@ fn watch_owner_process(text: &OsStr) -> Result<Watched, UserError> {
         return Err(config_error(format!("--pid {pid} is acquire itself, so the lock would not be renewed"))
             .hint("leave exec out, or name a process that outlives acquire"));
     }
-    Watched::new(pid).ok_or_else(|| config_error(format!("--pid {pid}: no such process is running")))
+    WatchedProcess::new(pid).ok_or_else(|| config_error(format!("--pid {pid}: no such process is running")))
 }
 
 /// Fails where `option`, which asks for renewals, cannot work.

@@ -3,7 +3,7 @@
 //! A URL is a valid name, so a subcommand must keep working for a lock that has such a name.
 
 use crate::cli::{Subcommand, URL_NEEDS_OPTION};
-use crate::client::{Fault, Never, Nodes};
+use crate::client::{Fault, NoInterrupt, Nodes};
 use crate::clock::BootTime;
 use crate::escape::quote;
 use crate::exit_status::{UserError, usage};
@@ -76,7 +76,7 @@ pub(super) fn refuse_to_take_urls(names: &[OsString], nodes: &mut Nodes) -> Resu
 
 fn lock_exists(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
     let side_keys = [SideKey::Fence, SideKey::Last, SideKey::Runs, SideKey::Tick];
-    let found = inspect(nodes, &Key::scratch(name.to_vec()), &side_keys, BootTime::NEVER, &mut Never)?;
+    let found = inspect(nodes, &Key::scratch(name.to_vec()), &side_keys, BootTime::NEVER, &mut NoInterrupt)?;
     Ok(found.occupancy.occupant != Occupant::Nobody
         || found.fencing.is_some()
         || found.last.is_some()

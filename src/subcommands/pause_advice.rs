@@ -2,7 +2,7 @@
 
 use crate::duration::show;
 use crate::key::Key;
-use crate::messages::{self, argument, hint};
+use crate::messages::{self, hint, key_as_shell_argument};
 use crate::protocol::Occupancy;
 use crate::stored::{Occupant, holders_token};
 
@@ -11,7 +11,7 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
     let hint_for_other_terminal = |why: &str, command: &str| {
         hint(&format!(
             "{why}, type in another terminal while this pause waits: redlock-run {command} {}",
-            argument(key)
+            key_as_shell_argument(key)
         ))
     };
     match &occupancy.occupant {
@@ -23,7 +23,7 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
             // With `--keep-alive`, the key's expiry is only that of the present lease.
             let end =
                 match (holders_token(&occupancy.value).filter(|_| holder.keep_alive), occupancy.expires_in) {
-                    (Some(token), _) => format!("expires at {}", messages::end_of(token)),
+                    (Some(token), _) => format!("expires at {}", messages::format_token_expiry(token)),
                     (None, Some(left)) => format!("expires in {}", show(left)),
                     (None, None) => "never expires".to_owned(),
                 };
@@ -32,14 +32,14 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
                 hint_for_other_terminal("if its owner is gone", "release --force")
             ))
         }
-        _ => messages::no_expiry(key, occupancy)
+        _ => messages::no_expiry_hint(key, occupancy)
             .map(|hint| format!("{}\n{hint}", messages::held_by(key, occupancy))),
     }
 }
 
 /// The hint after the wait has timed out.
 pub(super) fn advice_after_timeout(key: &Key, occupancy: &Occupancy) -> Option<String> {
-    let key = argument(key);
+    let key = key_as_shell_argument(key);
     match &occupancy.occupant {
         // Without a waiting pause, a standby would take over.
         Occupant::Run(run) if run.standby => Some(format!(
@@ -58,5 +58,5 @@ pub(super) fn advice_after_timeout(key: &Key, occupancy: &Occupancy) -> Option<S
 fn is_held_by_acquire(occupancy: &Occupancy) -> bool {
     matches!(occupancy.occupant, Occupant::Acquire(_))
         && !occupancy.occupant.is_pause()
-        && !occupancy.is_left_to_runs()
+        && !occupancy.is_held_only_by_joined_runs()
 }

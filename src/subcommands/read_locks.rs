@@ -4,7 +4,7 @@
 use crate::client::{BATCH, Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
 use crate::key::Key;
-use crate::lock::read_each;
+use crate::lock::inspect_many;
 use crate::protocol::{KeyState, Reading, RunsToRead};
 
 /// What to read if only the holder matters.
@@ -26,7 +26,7 @@ pub(super) fn read_locks(
 ) -> Result<Vec<LockReadResult>, Fault> {
     let mut locks = Vec::with_capacity(keys.len());
     for batch in keys.chunks(BATCH) {
-        let states = read_each(nodes, batch, reading, limit, interrupt)?;
+        let states = inspect_many(nodes, batch, reading, limit, interrupt)?;
         locks.extend(batch.iter().cloned().zip(states).map(|(key, state)| LockReadResult { key, state }));
     }
     Ok(locks)

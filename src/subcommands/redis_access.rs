@@ -46,7 +46,7 @@ impl RedisAccess<'_> {
             Err(error) => error.downcast::<Fault>()?,
         };
         let signal = delivery.pending().next().filter(|_| fault.kind == FaultKind::Interrupted);
-        Ok(signal.map_or_else(|| messages::gave_up(&fault, default_url), ProgramExit::Signal))
+        Ok(signal.map_or_else(|| messages::report_fatal_fault(&fault, default_url), ProgramExit::Signal))
     }
 
     /// Repeats `step` while it fails with a temporary fault, and begins no try after `until`.
@@ -75,7 +75,7 @@ impl RedisAccess<'_> {
 
     pub(super) fn warn_of_default_url(&self) {
         if self.default_url {
-            messages::no_redis_named();
+            messages::warn_that_no_url_is_set();
         }
     }
 }

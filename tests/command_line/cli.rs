@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Parser as _;
-use redlock_run::cli::{RunArgs, plain_run};
+use redlock_run::cli::{RunArgs, parse_common_run};
 
 use crate::support::jobs::{KEY, raw, retry_if_stalled, sh};
 use crate::support::rng::Rng;
@@ -213,7 +213,9 @@ fn the_fast_path_agrees_with_clap_on_every_line_it_accepts() {
             }
             words.extend(end);
         }
-        let Some(fast) = plain_run(&words[1..].iter().map(Into::into).collect::<Vec<_>>()) else { continue };
+        let Some(fast) = parse_common_run(&words[1..].iter().map(Into::into).collect::<Vec<_>>()) else {
+            continue;
+        };
         let slow = RunArgs::try_parse_from(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
         assert_eq!(format!("{fast:?}"), format!("{slow:?}"), "{words:?}");
         parsed += 1;

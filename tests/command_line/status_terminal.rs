@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use nix::sys::termios::LocalFlags;
-use redlock_run::calendar::in_utc_with_millis;
+use redlock_run::calendar::format_utc_with_millis;
 use serde_json::{Value, json};
 
 use crate::support::bash::Bash;
@@ -70,7 +70,7 @@ impl Fleet {
     }
 
     fn holder(&self, host: &str, ago: u64) -> String {
-        let since = in_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_secs(self.now - ago));
+        let since = format_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_secs(self.now - ago));
         format!(r#""holder":"root@{host}","pid":4211,"since":"{since}""#)
     }
 

@@ -4,7 +4,7 @@ use crate::kernel::{current_process, now};
 use crate::rules::history;
 use crate::story;
 use redlock_run::child::{JobEnd, JobEndReason, JobEvent, JobStatus, SharedState, Trigger};
-use redlock_run::client::{Interrupt, Never, sleep_until};
+use redlock_run::client::{Interrupt, NoInterrupt, sleep_until};
 use redlock_run::clock::BootTime;
 use redlock_run::protocol::StopKind;
 use redlock_run::run::RunningJob;
@@ -52,7 +52,7 @@ impl RunningJob for Running {
             history().holds.get_mut(&current_process()).unwrap().until = ends;
             if self.reason == JobEndReason::Itself && term_at <= now().min(ends) {
                 (self.reason, self.exits) = (JobEndReason::Lease, ends);
-                return JobEvent::Termed(Trigger::Lease);
+                return JobEvent::TermSent(Trigger::Lease);
             }
             if now() >= ends {
                 story::tell(|| format!("p{}'s job has ended", current_process()));
@@ -93,6 +93,6 @@ impl RunningJob for Running {
     }
 
     fn clean_up<T>(self, _: JobEnd, meanwhile: impl FnOnce(&mut dyn Interrupt) -> T) -> T {
-        meanwhile(&mut Never)
+        meanwhile(&mut NoInterrupt)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use redlock_run::calendar::in_utc_with_millis;
+use redlock_run::calendar::format_utc_with_millis;
 use serde_json::Value;
 
 use crate::support::{Run, Server};
@@ -67,7 +67,7 @@ fn the_last_run_of_a_daemon_that_lasted_a_minute_is_found_behind_shorter_ones() 
     for start in [1_704_067_170_123_u64, 1_709_164_770_000, 1_709_251_170_999, 1_740_787_170_000] {
         let record = |(number, took): (u64, u64)| {
             let start = start + number * 61_000 - 122_000;
-            let since = in_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(start));
+            let since = format_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(start));
             let holder =
                 format!(r#""holder":"a@b","pid":1,"program":"beat","since":"{since}","standby":true"#);
             format!("{{\"fencing\":{number},\"ended\":{},\"status\":1,{holder}}}\n", start + took)
@@ -88,7 +88,7 @@ fn a_missing_command_that_is_excused_for_now_does_not_hide_that_of_the_tick_befo
         let time = SystemTime::now() - ago;
         let (ended, since) = (
             time.duration_since(SystemTime::UNIX_EPOCH).expect("a time").as_millis(),
-            in_utc_with_millis(time),
+            format_utc_with_millis(time),
         );
         let holder = format!(r#""holder":"a@b","pid":1,"program":"backup","since":"{since}""#);
         format!(

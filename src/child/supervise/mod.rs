@@ -16,7 +16,7 @@ use super::message::Report;
 use super::parent::Parent;
 use super::process::Process;
 use super::shared_state::{EndScope, StartHold};
-use super::signals::{Arrived, Signals};
+use super::signals::{ReceivedSignal, Signals};
 use super::sys::{self, Alarm};
 use super::terminal::Terminal;
 use super::tree::{OtherChildren, TreeSnapshot};
@@ -45,7 +45,7 @@ pub struct Job {
     forwarder: Forwarder,
     backstop: Backstop,
     cutoff_backstop: Backstop,
-    /// When to report [`JobEvent::Survives`].
+    /// When to report [`JobEvent::SurvivedKill`].
     report_survival_at: BootTime,
     snapshot: TreeSnapshot,
     /// We have not released [`StartHold::Wrapper`] yet, so the job cannot exec.
@@ -63,9 +63,9 @@ pub enum JobEvent {
     /// `event_fd` is readable, or the time `until` has been reached.
     Woken,
     /// The whole job must end, and has been sent TERM.
-    Termed(Trigger),
+    TermSent(Trigger),
     /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept until the job is over.
-    Survives,
+    SurvivedKill,
     /// The guard died, and we are ending the job.
     GuardDied,
     /// All processes that had to end have ended, or we gave up on them.
@@ -80,7 +80,7 @@ impl Job {
         other_children: OtherChildren,
         alarm: Alarm,
         terminal: Option<Terminal>,
-        early: Vec<Arrived>,
+        early: Vec<ReceivedSignal>,
     ) -> Self {
         Self {
             plan,
@@ -123,7 +123,7 @@ impl Job {
             }
             if BootTime::now() >= self.report_survival_at {
                 self.report_survival_at = BootTime::NEVER;
-                return JobEvent::Survives;
+                return JobEvent::SurvivedKill;
             }
             let next = next.min(self.report_survival_at).min(self.release_descriptors_if_due());
             let next = next.min(self.enforce_lease_deadline()).min(self.enforce_cutoff());
@@ -135,7 +135,7 @@ impl Job {
     }
 
     /// Ends the whole job within `grace`. Called when the lock is lost.
-    pub fn lose(&self, grace: Duration) {
+    pub fn end_for_lost_lock(&self, grace: Duration) {
         self.plan.shared.stop_by(BootTime::now() + grace);
         self.parent.wake_guard();
     }
@@ -172,7 +172,7 @@ impl Job {
         self.state.pid()
     }
 
-    pub fn left_behind(&self) -> usize {
+    pub fn count_leftover_processes(&self) -> usize {
         self.parent.tree(self.pid()).count_living_except(self.pid())
     }
 
@@ -277,13 +277,13 @@ impl Job {
                 if !std::mem::replace(&mut self.state.was_ended_by_lease, true)
                     && self.state.reason_at_guard_death.is_none()
                 {
-                    self.events.push_back(JobEvent::Termed(Trigger::Lease));
+                    self.events.push_back(JobEvent::TermSent(Trigger::Lease));
                 }
             }
             (Report::TermSent(trigger), _) => {
                 let is_first = !self.state.was_ended_by_lease && self.state.reason_at_guard_death.is_none();
                 if is_first && self.state.cutoff_trigger.replace(trigger).is_none() {
-                    self.events.push_back(JobEvent::Termed(trigger));
+                    self.events.push_back(JobEvent::TermSent(trigger));
                 }
             }
             (Report::KillSent(Trigger::TimeLimit | Trigger::Force), _) => {

@@ -28,7 +28,7 @@ impl Connection {
                 Ok(Received::Acks) => self.replica_confirmation(now)?.judge_acks(),
                 Ok(Received::Shards(reply)) => self.replica_confirmation(now)?.judge_shards(reply),
                 Ok(Received::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
-                    if self.location.in_cluster == Some(true) || self.effect == Effect::Intervenes =>
+                    if self.location.in_cluster == Some(true) || self.effect == Effect::ChangesOthersData =>
                 {
                     // The ACL recommended by earlier versions does not allow WAIT in a cluster. With Sentinel, a
                     // user who only stops jobs or frees locks did not need WAIT either.
@@ -37,7 +37,7 @@ impl Connection {
                 }
                 Ok(Received::WaitRefused(fault)) => {
                     self.close();
-                    return Some(Err(Fault { maybe_done: true, ..fault }));
+                    return Some(Err(Fault { may_have_executed: true, ..fault }));
                 }
                 Ok(Received::Nothing) if now < self.poll_target().1 => return None,
                 Ok(Received::Nothing) => {
@@ -65,7 +65,7 @@ impl Connection {
         } else {
             Fault::timed_out(after)
         };
-        Fault { maybe_done: session.may_have_executed_request(), ..fault }
+        Fault { may_have_executed: session.may_have_executed_request(), ..fault }
     }
 
     /// After a failure, switches to another server of the cluster. Also stops subscribing if [`Pending::Subscription`] got no
@@ -81,7 +81,7 @@ impl Connection {
     fn receive(&mut self) -> Result<Received, Fault> {
         match &mut self.phase {
             Phase::Session(session) if session.has_pending() => session.receive(),
-            Phase::Failed(fault) => Err(Fault { maybe_done: false, ..fault.clone() }),
+            Phase::Failed(fault) => Err(Fault { may_have_executed: false, ..fault.clone() }),
             _ => Ok(Received::Nothing),
         }
     }

@@ -13,7 +13,7 @@ use super::options::{Held, LockOptions};
 use super::start_record::StartRecorder;
 use crate::client::Nodes;
 use crate::clock::BootTime;
-use crate::threads::spawn_quiet;
+use crate::threads::spawn_with_signals_blocked;
 use events::EventSender;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use std::io;
@@ -106,7 +106,7 @@ impl Renewer {
     /// Starts the thread. If that fails for lack of resources, [`Self::start_deadline`] returns the time to retry.
     pub fn start(&mut self, publish_lease: OnExtended) {
         let thread = self.thread.clone();
-        let started = spawn_quiet("renewer", move || thread.run(&publish_lease));
+        let started = spawn_with_signals_blocked("renewer", move || thread.run(&publish_lease));
         self.start_deadline = started.is_err().then(|| BootTime::now() + SPAWN_RETRY_DELAY);
     }
 

@@ -110,11 +110,11 @@ impl RenewerThread {
         publish_lease: &OnExtended,
     ) -> ControlFlow<()> {
         if self.timer.should_subscribe() {
-            nodes.listen();
+            nodes.request_subscriptions();
         }
         let lease = self.held.lease;
         let now = BootTime::now();
-        match self.extend(nodes, ttl, now + lease.longest_try(now), publish_lease) {
+        match self.extend(nodes, ttl, now + lease.renewal_timeout(now), publish_lease) {
             Ok(RenewalOutcome::Yes) => {
                 debug!(
                     "the lock is ours for {} more",
@@ -227,8 +227,9 @@ impl RenewerThread {
             fencing: self.held.fencing,
             newest: None,
         };
-        let mut round = nodes
-            .begin_with(request, self.held.lease.term_at, |index| self.nodes_without_lock.contains(&index));
+        let mut round = nodes.begin_on_nodes(request, self.held.lease.term_at, |index| {
+            self.nodes_without_lock.contains(&index)
+        });
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         let restored = |index: &usize| matches!(&round.answers[*index], Some(Ok(answer)) if answer.reply != Repaired::NotOurs);
         if self.nodes_without_lock.iter().any(restored) {

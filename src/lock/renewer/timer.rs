@@ -69,7 +69,7 @@ impl RenewalTimer {
         Self {
             at_lease_end,
             changes,
-            next_renewal: lease.since + (timing.renewal() / 2).min(MAX_STOP_NOTICE_DELAY),
+            next_renewal: lease.since + (timing.renewal_interval() / 2).min(MAX_STOP_NOTICE_DELAY),
             failures: 0,
             retry_delays: Timing::retries(),
             has_lapsed: false,

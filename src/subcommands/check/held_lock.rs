@@ -2,10 +2,10 @@
 
 use super::cycle::{TRIAL_TTL, ask_node, trial_key};
 use super::{CheckReport, Grade};
-use crate::client::{Fault, Never, Nodes, sleep_until_readable};
+use crate::client::{Fault, NoInterrupt, Nodes, sleep_until_readable};
 use crate::clock::BootTime;
 use crate::key::Key;
-use crate::protocol::{Acquire, Extend, HeldFor, LockMode, Turn, erase};
+use crate::protocol::{Acquire, Extend, LockMode, RemainingTtl, Turn, erase};
 use crate::stored::{Holder, OuterRuns};
 use std::time::{Duration, SystemTime};
 
@@ -75,7 +75,7 @@ fn try_notification(
     ask_node(nodes, index, acquire)?;
     check_visible_outside_scripts(nodes, index, key, report);
     let mut holder = nodes.duplicate();
-    holder.listen();
+    holder.request_subscriptions();
     let renewed =
         ask_node(&mut holder, index, Extend { key, mode, token, ttl: TRIAL_TTL, outer_runs, rejoins: &[] });
     ask_node(nodes, index, erase(key))?;
@@ -87,7 +87,7 @@ fn try_notification(
             return Ok(Notification::Received);
         } else if subscriptions.sockets.is_empty() {
             return Ok(Notification::Refused);
-        } else if sleep_until_readable(&subscriptions.sockets, until, &mut Never) != Ok(true) {
+        } else if sleep_until_readable(&subscriptions.sockets, until, &mut NoInterrupt) != Ok(true) {
             return Ok(Notification::Missing);
         }
     }
@@ -95,7 +95,7 @@ fn try_notification(
 
 /// Warns if a plain command does not find the held lock. Some servers run scripts in database 0 whatever `SELECT` says.
 fn check_visible_outside_scripts(nodes: &mut Nodes, index: usize, key: &Key, report: &mut CheckReport) {
-    if ask_node(nodes, index, HeldFor(key)).is_ok_and(|time| time.is_zero()) {
+    if ask_node(nodes, index, RemainingTtl(key)).is_ok_and(|time| time.is_zero()) {
         let text = "a lock that a script has stored is not found outside of scripts: status, its alert and patterns will miss locks";
         let hint = match nodes.address(index).database {
             0 => "use an address at which all commands reach the same server",
