@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn jitter_covers_its_range() {
-        let drawn: Vec<_> = (0..1000).map(|_| jitter(Duration::from_secs(1)).as_secs_f64()).collect();
+        let drawn: Vec<_> =
+            (0..1000).map(|_| jitter(Duration::from_secs(1)).as_secs_f64()).collect();
         assert!(drawn.iter().all(|d| (0.75..=1.25).contains(d)));
         assert!(drawn.iter().any(|d| *d < 0.8) && drawn.iter().any(|d| *d > 1.2));
     }

@@ -1,6 +1,7 @@
 //! Times of day and dates, as they are stored and shown.
 //!
-//! Reading a time zone can take milliseconds, so a plain run must not call [`local`] or [`look_up_zone`].
+//! Reading a time zone can take milliseconds, so a plain run must not call [`local`] or
+//! [`look_up_zone`].
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
@@ -15,12 +16,14 @@ use std::time::SystemTime;
 pub const HOST_ZONE_FILE: &str = "/etc/localtime";
 
 /// Where systems keep their zone data. `TZDIR` is searched first.
-const ZONE_DATA_FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
+const ZONE_DATA_FOLDERS: [&str; 3] =
+    ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
 
 /// The largest files of tzdata have 4 KiB, so this limit is generous.
 const MAX_ZONE_FILE_BYTES: u64 = 1024 * 1024;
 
-/// Converts `time`. A time outside of the calendar, which has the years −9999 to 9999, becomes the calendar's nearest end.
+/// Converts `time`. A time outside of the calendar, which has the years −9999 to 9999, becomes the
+/// calendar's nearest end.
 fn clamped_timestamp(time: SystemTime) -> Timestamp {
     let nearest_end = if time < SystemTime::UNIX_EPOCH { Timestamp::MIN } else { Timestamp::MAX };
     Timestamp::try_from(time).unwrap_or(nearest_end)
@@ -62,8 +65,10 @@ pub struct Zone {
 impl Zone {
     /// Reads a file of tzdata. Its last line is the rule for all times after its table.
     pub fn from_file(name: &str, data: &[u8]) -> Option<Self> {
-        let last_line = data.strip_suffix(b"\n").and_then(|data| data.rsplit(|byte| *byte == b'\n').next());
-        let rule = last_line.and_then(|line| str::from_utf8(line).ok()).filter(|line| !line.is_empty());
+        let last_line =
+            data.strip_suffix(b"\n").and_then(|data| data.rsplit(|byte| *byte == b'\n').next());
+        let rule =
+            last_line.and_then(|line| str::from_utf8(line).ok()).filter(|line| !line.is_empty());
         Some(Self { rule: rule.map(Into::into), ..TimeZone::tzif(name, data).ok()?.into() })
     }
 
@@ -80,7 +85,8 @@ impl From<TimeZone> for Zone {
 
 /// Looks up a value of `TZ`: the name of a zone, a POSIX rule, or the path of a file.
 ///
-/// jiff has a function for this, but it reads whatever file the value names to its end, even `/dev/zero`.
+/// jiff has a function for this, but it reads whatever file the value names to its end, even
+/// `/dev/zero`.
 pub fn look_up_zone(value: &str) -> Option<Zone> {
     let name = value.trim_start_matches(':');
     // An image without zone data may still name UTC.
@@ -138,6 +144,9 @@ mod tests {
 
     #[test]
     fn a_time_beyond_the_calendar_is_shown_as_its_end() {
-        assert!(format_utc(SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 50)).starts_with("9999-12-3"));
+        assert!(
+            format_utc(SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 50))
+                .starts_with("9999-12-3")
+        );
     }
 }

@@ -1,10 +1,13 @@
-//! The debug log that `REDLOCK_RUN_DEBUG_LOG` asks for: one line for each `log::debug!`, with the time and the process id.
+//! The debug log that `REDLOCK_RUN_DEBUG_LOG` asks for: one line for each `log::debug!`, with the
+//! time and the process id.
 //!
-//! A log can block for ever, on a pipe that nobody reads or on a hung network file system. So the threads that log only
-//! put their lines into a bounded queue, and a thread of its own opens the file and writes them.
+//! A log can block for ever, on a pipe that nobody reads or on a hung network file system. So the
+//! threads that log only put their lines into a bounded queue, and a thread of its own opens the
+//! file and writes them.
 //!
-//! No thread may exist when a process forks, so lines wait in the queue until [`start_writing`] is called. The guard is
-//! forked before that call. So the guard never has the file, and what it logs is not written.
+//! No thread may exist when a process forks, so lines wait in the queue until [`start_writing`] is
+//! called. The guard is forked before that call. So the guard never has the file, and what it logs
+//! is not written.
 
 use crate::calendar::format_utc_with_millis;
 use crate::escape::quote;
@@ -25,7 +28,8 @@ use std::time::{Duration, SystemTime};
 
 pub const PATH_VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
 
-/// How many lines the queue holds; further lines are dropped. The queue fills up only if the file is much slower than Redis.
+/// How many lines the queue holds; further lines are dropped. The queue fills up only if the file
+/// is much slower than Redis.
 const QUEUE_LENGTH: usize = 1024;
 
 /// How long one line may wait for room in a pipe.
@@ -37,7 +41,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 static LOG: OnceLock<DebugLog> = OnceLock::new();
 
 struct DebugLog {
-    /// The log file. The path is absolute, because the process of `acquire --keep-alive` leaves its working directory.
+    /// The log file. The path is absolute, because the process of `acquire --keep-alive` leaves its
+    /// working directory.
     path: PathBuf,
     queue: SyncSender<Entry>,
     /// The other end of the queue, which the writing thread keeps locked.
@@ -51,7 +56,8 @@ enum Entry {
     Flush(SyncSender<()>),
 }
 
-/// Where the lines go. Standard error is not opened again, because that fails for a socket or another user's pipe.
+/// Where the lines go. Standard error is not opened again, because that fails for a socket or
+/// another user's pipe.
 enum Destination {
     Stderr(io::Stderr),
     File(File),
@@ -59,7 +65,9 @@ enum Destination {
 
 /// Turns the log on if the variable names a file. Starts no thread, and opens nothing.
 pub fn init() {
-    let Some(path) = std::env::var_os(PATH_VARIABLE).filter(|path| !path.is_empty()) else { return };
+    let Some(path) = std::env::var_os(PATH_VARIABLE).filter(|path| !path.is_empty()) else {
+        return;
+    };
     let (queue, entries) = sync_channel(QUEUE_LENGTH);
     let log = LOG.get_or_init(|| DebugLog {
         path: std::path::absolute(&path).unwrap_or_else(|_| path.into()),
@@ -72,12 +80,14 @@ pub fn init() {
     }
 }
 
-/// Starts the thread that writes the log, unless that thread is already running. The process must not fork afterwards.
+/// Starts the thread that writes the log, unless that thread is already running. The process must
+/// not fork afterwards.
 pub fn start_writing() {
     static STARTED: Once = Once::new();
     let Some(log) = LOG.get() else { return };
     STARTED.call_once(|| {
-        if let Err(error) = spawn_with_signals_blocked("debug log", || log.write_entries_for_ever()) {
+        if let Err(error) = spawn_with_signals_blocked("debug log", || log.write_entries_for_ever())
+        {
             log.warn_once(&error);
         }
     });
@@ -89,7 +99,8 @@ pub fn write_before_fork() {
     let Some(log) = LOG.get().filter(|_| !threads_need_seccomp_filter()) else { return };
     let write_queued = || {
         // If this fails, the lines stay in the queue, and the writing thread reports the error.
-        let (Ok(destination), Ok(entries)) = (Destination::open(&log.path), log.entries.lock()) else {
+        let (Ok(destination), Ok(entries)) = (Destination::open(&log.path), log.entries.lock())
+        else {
             return;
         };
         entries.try_iter().for_each(|entry| drop(destination.write(&entry)));
@@ -121,7 +132,9 @@ impl Log for DebugLog {
     fn flush(&self) {
         start_writing();
         let (done, is_done) = sync_channel(1);
-        if self.queue.try_send(Entry::Flush(done)).is_err() || is_done.recv_timeout(FLUSH_TIMEOUT).is_err() {
+        if self.queue.try_send(Entry::Flush(done)).is_err()
+            || is_done.recv_timeout(FLUSH_TIMEOUT).is_err()
+        {
             self.warn_once(&ErrorKind::TimedOut.into());
         }
     }
@@ -129,10 +142,13 @@ impl Log for DebugLog {
 
 impl DebugLog {
     fn write_entries_for_ever(&self) {
-        let destination = Destination::open(&self.path).inspect_err(|error| self.warn_once(error)).ok();
+        let destination =
+            Destination::open(&self.path).inspect_err(|error| self.warn_once(error)).ok();
         let Ok(entries) = self.entries.lock() else { return };
         for entry in entries.iter() {
-            if let Some(Err(error)) = destination.as_ref().map(|destination| destination.write(&entry)) {
+            if let Some(Err(error)) =
+                destination.as_ref().map(|destination| destination.write(&entry))
+            {
                 self.warn_once(&error);
             }
             if let Entry::Flush(done) = entry {
@@ -146,7 +162,9 @@ impl DebugLog {
             let path = quote(self.path.as_os_str().as_bytes());
             let has_no_reader = error.raw_os_error() == Some(libc::ENXIO);
             let why = if has_no_reader { "nobody reads it".to_owned() } else { reason(error) };
-            say(&format!("cannot write the debug log {path}: {why}; correct or unset {PATH_VARIABLE}"));
+            say(&format!(
+                "cannot write the debug log {path}: {why}; correct or unset {PATH_VARIABLE}"
+            ));
         }
     }
 }

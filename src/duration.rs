@@ -24,8 +24,8 @@ pub enum DurationError {
 /// The hint for every [`DurationError`].
 pub const HINT: &str = "the units are ms, s, m (minutes), h and d, as in 1m30s";
 
-/// Parses a sequence of decimal numbers, each with a unit: `ms`, `s`, `m`, `h` or `d` (or `min`, `hours` …). A bare
-/// number is seconds.
+/// Parses a sequence of decimal numbers, each with a unit: `ms`, `s`, `m`, `h` or `d` (or `min`,
+/// `hours` …). A bare number is seconds.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let mut rest = text.trim();
     if rest.starts_with(['-', '+']) {
@@ -49,7 +49,8 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     duration_from_seconds(total)
 }
 
-/// Accepts digits with at most one point, but not the other forms of an `f64` (`inf`, `1e3`, `NaN`).
+/// Accepts digits with at most one point, but not the other forms of an `f64` (`inf`, `1e3`,
+/// `NaN`).
 fn parse_decimal(text: &str) -> Option<f64> {
     let plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     text.parse().ok().filter(|_| plain)
@@ -68,11 +69,14 @@ fn seconds_per_unit(text: &str) -> Result<f64, DurationError> {
 }
 
 fn duration_from_seconds(total: f64) -> Result<Duration, DurationError> {
-    Duration::try_from_secs_f64(total).ok().filter(|_| total <= MAX_SECONDS).ok_or(DurationError::TooLong)
+    Duration::try_from_secs_f64(total)
+        .ok()
+        .filter(|_| total <= MAX_SECONDS)
+        .ok_or(DurationError::TooLong)
 }
 
-/// Formats a duration in its two largest units (`5m12s`, `2d3h`); with one decimal below ten seconds, and in
-/// milliseconds below one.
+/// Formats a duration in its two largest units (`5m12s`, `2d3h`); with one decimal below ten
+/// seconds, and in milliseconds below one.
 pub fn show(duration: Duration) -> String {
     let ms = duration.as_millis();
     let s = duration.as_secs();

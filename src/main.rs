@@ -1,8 +1,11 @@
-//! The entry point, which only calls the library. `child/inherited.rs` explains why it bypasses Rust's `main`.
+//! The entry point, which only calls the library. `child/inherited.rs` explains why it bypasses
+//! Rust's `main`.
 #![no_main]
 
 #[cfg(not(target_os = "linux"))]
-compile_error!("redlock-run can be built for Linux only: it needs that kernel to kill orphaned jobs");
+compile_error!(
+    "redlock-run can be built for Linux only: it needs that kernel to kill orphaned jobs"
+);
 
 #[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]

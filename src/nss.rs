@@ -1,15 +1,17 @@
 //! Names of hosts and users, looked up as the system does.
 //!
-//! In a static binary, glibc would load the modules listed in `/etc/nsswitch.conf`, although they were built for the
-//! system's glibc. Looking up a user who is not in `/etc/passwd` then crashes. So glibc is restricted to its built-in
-//! sources, files and DNS. Hosts that need a module (`*.local`, `*.localhost`, LDAP) are resolved by the system's
-//! getent(1), which can load modules safely.
+//! In a static binary, glibc would load the modules listed in `/etc/nsswitch.conf`, although they
+//! were built for the system's glibc. Looking up a user who is not in `/etc/passwd` then crashes.
+//! So glibc is restricted to its built-in sources, files and DNS. Hosts that need a module
+//! (`*.local`, `*.localhost`, LDAP) are resolved by the system's getent(1), which can load modules
+//! safely.
 
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::process::{Command, Stdio};
 
-/// The timeout for getent, in seconds. A connection attempt may time out earlier; its retry then uses the result.
+/// The timeout for getent, in seconds. A connection attempt may time out earlier; its retry then
+/// uses the result.
 const GETENT_TIMEOUT_SECONDS: &str = "5";
 
 /// The limit on getent's output.
@@ -31,8 +33,8 @@ fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
     if host.starts_with('-') {
         return Vec::new();
     }
-    // Let timeout(1) kill getent. We cannot do so safely: the job's supervisor reaps all children, so the pid may
-    // already have been reused.
+    // Let timeout(1) kill getent. We cannot do so safely: the job's supervisor reaps all children,
+    // so the pid may already have been reused.
     let mut command = Command::new("timeout");
     command.args(["-s", "KILL", GETENT_TIMEOUT_SECONDS, "getent", "ahosts", host]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -68,7 +70,8 @@ fn restrict_to_built_in_sources() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         for (database, services) in BUILT_IN_SOURCES {
-            // SAFETY: both are static C strings, and `ONCE` blocks other threads' lookups until this is done.
+            // SAFETY: both are static C strings, and `ONCE` blocks other threads' lookups until
+            // this is done.
             unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         }
     });

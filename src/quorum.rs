@@ -1,6 +1,7 @@
 //! When enough nodes agree.
 
-/// A majority of some nodes. Two majorities always share a node, so two holders cannot both have one.
+/// A majority of some nodes. Two majorities always share a node, so two holders cannot both have
+/// one.
 #[derive(Clone, Copy, Debug)]
 pub struct Quorum {
     nodes: usize,
@@ -77,7 +78,8 @@ mod tests {
             assert_eq!(quorum.needed(), majority, "of {nodes}");
             assert!(quorum.is_reached_by(majority) && !quorum.is_reached_by(majority - 1));
             assert!(
-                quorum.is_ruled_out_by(nodes - majority + 1) && !quorum.is_ruled_out_by(nodes - majority)
+                quorum.is_ruled_out_by(nodes - majority + 1)
+                    && !quorum.is_ruled_out_by(nodes - majority)
             );
             assert!(2 * majority > nodes && 2 * (majority - 1) <= nodes);
         }

@@ -1,9 +1,10 @@
 //! Starts threads, even in a container that forbids clone3(2).
 //!
-//! Docker before 20.10.10 rejects clone3 with EPERM, but the C library falls back to clone(2) only on ENOSYS. So we add
-//! a seccomp filter that returns ENOSYS. The filter cannot be removed, and child processes inherit it. The job does
-//! not, because its parent, the guard, is forked before the first thread starts. For that reason `--no-guard` is
-//! refused in such a container ([`threads_need_seccomp_filter`]).
+//! Docker before 20.10.10 rejects clone3 with EPERM, but the C library falls back to clone(2) only
+//! on ENOSYS. So we add a seccomp filter that returns ENOSYS. The filter cannot be removed, and
+//! child processes inherit it. The job does not, because its parent, the guard, is forked before
+//! the first thread starts. For that reason `--no-guard` is refused in such a container
+//! ([`threads_need_seccomp_filter`]).
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow};
@@ -44,8 +45,8 @@ fn clone3_is_forbidden() -> bool {
     unsafe { libc::syscall(libc::SYS_clone3, nothing, 0) == -1 && Errno::last() == Errno::EPERM }
 }
 
-/// Makes clone3 fail with ENOSYS in this thread and those it starts: if two filters return an errno, the newer one
-/// wins. Errors are ignored here, since starting the thread then fails anyway.
+/// Makes clone3 fail with ENOSYS in this thread and those it starts: if two filters return an
+/// errno, the newer one wins. Errors are ignored here, since starting the thread then fails anyway.
 #[expect(clippy::cast_possible_truncation, reason = "all of these numbers are small")]
 fn hide_clone3() {
     const LOAD_SYSCALL_NUMBER: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
@@ -58,7 +59,8 @@ fn hide_clone3() {
         instruction(RETURN_ACTION, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
         instruction(RETURN_ACTION, 0, libc::SECCOMP_RET_ALLOW),
     ];
-    let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
+    let program =
+        libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
     // SAFETY: the kernel copies the program during the call.
     unsafe {
         libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);

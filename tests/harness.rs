@@ -78,7 +78,9 @@ fn the_proxy_forwards_injects_faults_and_counts_connections() {
     proxy.set(Mode::DropReplies);
     let mut stream = UnixStream::connect(proxy.url().trim_start_matches("unix://")).expect("proxy");
     stream.write_all(b"INCR a\r\n").expect("a request");
-    wait_until("Redis has executed the request", SOON, || server.redis.get("a").as_deref() == Some("2"));
+    wait_until("Redis has executed the request", SOON, || {
+        server.redis.get("a").as_deref() == Some("2")
+    });
     proxy.set(Mode::Reset);
     let ended = stream.read(&mut [0; 8]);
     assert!(!matches!(ended, Ok(1..)), "a dropped reply arrived: {ended:?}");
@@ -94,7 +96,9 @@ fn the_proxy_holds_replies_back_and_delivers_them_later() {
     proxy.set(Mode::HoldReplies);
     let mut stream = UnixStream::connect(proxy.url().trim_start_matches("unix://")).expect("proxy");
     stream.write_all(b"INCR a\r\n").expect("a request");
-    wait_until("Redis has executed the request", SOON, || server.redis.get("a").as_deref() == Some("1"));
+    wait_until("Redis has executed the request", SOON, || {
+        server.redis.get("a").as_deref() == Some("1")
+    });
     stream.set_nonblocking(true).expect("a socket");
     assert!(stream.read(&mut [0; 8]).is_err(), "the reply was not held back");
     stream.set_nonblocking(false).expect("a socket");
@@ -185,7 +189,8 @@ fn proc_reads_process_groups_signal_masks_and_open_files() {
 #[test]
 fn a_run_starts_with_no_signal_ignored_or_blocked() {
     let run = Run::of("sleep", ["60"]).spawn();
-    // Signals 32 and 33 belong to the C library, which ignores them in some of the processes it starts.
+    // Signals 32 and 33 belong to the C library, which ignores them in some of the processes it
+    // starts.
     let others = !(0b11 << 31);
     for field in ["SigBlk", "SigIgn"] {
         let mask = status_field(run.pid(), field).expect("a mask");

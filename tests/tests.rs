@@ -1,8 +1,9 @@
 //! The integration tests: one binary, one folder per part, one file per behaviour.
 //! The `mod.rs` of each folder is its index. Every test has a Redis of its own.
 //!
-//! `REDLOCK_TRIALS=50` runs each repeated test 50 times instead of its default. `REDLOCK_RUNS` sets the number of runs
-//! in `contention` (default: 1,000), and `REDLOCK_FLEET` configures the fleet in `once_per`.
+//! `REDLOCK_TRIALS=50` runs each repeated test 50 times instead of its default. `REDLOCK_RUNS` sets
+//! the number of runs in `contention` (default: 1,000), and `REDLOCK_FLEET` configures the fleet in
+//! `once_per`.
 
 /// Helpers: private servers, fault injection, runs, terminals, waiting for conditions.
 mod support;

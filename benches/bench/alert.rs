@@ -8,7 +8,8 @@ use crate::table::quantile;
 
 const TICK: &str = "--schedule @yearly true";
 
-/// Each history is that of one run and 64 further ones. The last member is the exit code of the alert.
+/// Each history is that of one run and 64 further ones. The last member is the exit code of the
+/// alert.
 const HISTORIES: [(&str, &str, &str, i32); 6] = [
     ("healthy jobs", "true", "true", 0),
     ("jobs that were run by hand", TICK, "true", 0),
@@ -28,7 +29,8 @@ pub(crate) fn show(server: &Server, rounds: usize) {
     println!(
         "\nstatus --failed --overdue for {jobs} jobs with full histories: ms of Redis's CPU time, and kB from Redis"
     );
-    let name = |program: &String| Path::new(program).file_name().unwrap_or_default().display().to_string();
+    let name =
+        |program: &String| Path::new(program).file_name().unwrap_or_default().display().to_string();
     let row = |label: &str, cells: Vec<String>| {
         let cells: Vec<_> = cells.iter().map(|cell| format!("{cell:>26}")).collect();
         println!("{label:28}{}", cells.concat());
@@ -63,8 +65,10 @@ struct Cost {
 }
 
 fn alert(server: &Server, program: &str, status: i32) -> Cost {
-    let total =
-        || Cost { seconds: server.cpu_seconds(), bytes: server.figure("stats", "total_net_output_bytes") };
+    let total = || Cost {
+        seconds: server.cpu_seconds(),
+        bytes: server.figure("stats", "total_net_output_bytes"),
+    };
     let before = total();
     assert_eq!(run(program, "status --failed --overdue"), Some(status), "the alert of {program}");
     let after = total();
@@ -73,12 +77,20 @@ fn alert(server: &Server, program: &str, status: i32) -> Cost {
 
 fn run(program: &str, line: &str) -> Option<i32> {
     let mut command = Command::new(program);
-    command.args(line.split(' ')).env("REDLOCK_RUN_CONFIG", "/dev/null").env("REDLOCK_RUN_URL", Server::URL);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).status().expect("redlock-run can be run").code()
+    command
+        .args(line.split(' '))
+        .env("REDLOCK_RUN_CONFIG", "/dev/null")
+        .env("REDLOCK_RUN_URL", Server::URL);
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .status()
+        .expect("redlock-run can be run")
+        .code()
 }
 
-/// Gives each of the `jobs` the records of the lock `model`. Each job gets a user of its own, because Lua stores equal
-/// texts only once.
+/// Gives each of the `jobs` the records of the lock `model`. Each job gets a user of its own,
+/// because Lua stores equal texts only once.
 fn copy_model(server: &Server, jobs: usize) {
     for side in [":last", ":runs", ":tick", ":fence"] {
         server.ask(&format!(

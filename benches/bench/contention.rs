@@ -18,8 +18,9 @@ const ROUND: Duration = Duration::from_secs(2);
 /// Prints the table. The commands take turns in each round.
 pub(crate) fn show(server: &Server, etcd: Option<&Etcd>) {
     let url = format!("redis://127.0.0.1:{}", server.port);
-    let ours =
-        |program: String| [&program, "--url", &url, "--key", "contended", "--"].map(str::to_owned).into();
+    let ours = |program: String| {
+        [&program, "--url", &url, "--key", "contended", "--"].map(str::to_owned).into()
+    };
     let contenders: [(&str, Option<Vec<String>>); 4] = [
         ("flock FILE", Some(["/usr/bin/flock", "flock.lock"].map(str::to_owned).into())),
         ("redlock-run, TCP", Some(ours(program()))),
@@ -28,14 +29,18 @@ pub(crate) fn show(server: &Server, etcd: Option<&Etcd>) {
     ];
     let mut rows: Vec<_> = contenders
         .into_iter()
-        .filter_map(|(name, words)| Some((name, [words?, vec!["/bin/true".to_owned()]].concat(), Vec::new())))
+        .filter_map(|(name, words)| {
+            Some((name, [words?, vec!["/bin/true".to_owned()]].concat(), Vec::new()))
+        })
         .collect();
     for _ in 0..ROUNDS {
         for (_, words, rates) in &mut rows {
             rates.push(rate(words));
         }
     }
-    println!("\nHand-overs a second among {WORKERS} processes: the median of {ROUNDS} rounds of {ROUND:?}");
+    println!(
+        "\nHand-overs a second among {WORKERS} processes: the median of {ROUNDS} rounds of {ROUND:?}"
+    );
     for (name, _, mut rates) in rows {
         rates.sort_by(f64::total_cmp);
         println!("{name:38}{:>8.0}", quantile(&rates, 50));

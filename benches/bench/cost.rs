@@ -15,13 +15,19 @@ pub(crate) struct Cost {
     pub(crate) switches: i64,
 }
 
-/// With a shell's environment, not with cargo's: its `LD_LIBRARY_PATH` makes flock(1) and true(1) search for the C library in
-/// dozens of places, which a static program does not do. `LANG` stays, and flock(1) is faster without it.
+/// With a shell's environment, not with cargo's: its `LD_LIBRARY_PATH` makes flock(1) and true(1)
+/// search for the C library in dozens of places, which a static program does not do. `LANG` stays,
+/// and flock(1) is faster without it.
 fn command(program: &str, args: &[String]) -> Command {
     let mut command = Command::new(program);
-    let is_usual = |name: &OsStr| ["HOME", "LANG", "LOGNAME", "PATH"].iter().any(|usual| name == *usual);
+    let is_usual =
+        |name: &OsStr| ["HOME", "LANG", "LOGNAME", "PATH"].iter().any(|usual| name == *usual);
     command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_usual(name)));
-    command.args(args).env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null()).stdout(Stdio::null());
+    command
+        .args(args)
+        .env("REDLOCK_RUN_CONFIG", "/dev/null")
+        .stdin(Stdio::null())
+        .stdout(Stdio::null());
     command
 }
 
@@ -44,7 +50,8 @@ pub(crate) fn of(words: &[String]) -> Option<Cost> {
 /// Its system calls, as strace(1) counts them; `None` where there is no strace.
 pub(crate) fn system_calls(words: &[String]) -> Option<u64> {
     let trace = ["-f", "-c", "-o", "calls"].map(str::to_owned);
-    let status = command("strace", &[&trace, words].concat()).stderr(Stdio::null()).status().ok()?;
+    let status =
+        command("strace", &[&trace, words].concat()).stderr(Stdio::null()).status().ok()?;
     let table = fs::read_to_string("calls").ok().filter(|_| status.success())?;
     let total = table.lines().find(|line| line.ends_with(" total"))?;
     total.split_whitespace().nth(3)?.parse().ok()

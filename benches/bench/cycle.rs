@@ -39,8 +39,9 @@ impl Contender {
 
     /// The command line of one round.
     fn line(&self) -> Vec<String> {
-        let fill_in =
-            |word: &String| if word == NEW_KEY { uuid::Uuid::new_v4().to_string() } else { word.clone() };
+        let fill_in = |word: &String| {
+            if word == NEW_KEY { uuid::Uuid::new_v4().to_string() } else { word.clone() }
+        };
         self.words.iter().map(fill_in).collect()
     }
 
@@ -77,7 +78,10 @@ pub(crate) fn compare(server: &Server, etcd: Option<&Etcd>, rounds: usize) {
         Contender::new(FLOOR, [floor.as_str(), Server::SOCKET, "floor"]),
         Contender::new(GUARDED_FLOOR, [floor.as_str(), "-g", Server::SOCKET, "guarded"]),
         Contender::new(GUARDED, [program, "--url", unix, "--key", "unix", "--"]),
-        Contender::new("the same, a line that clap reads", [program, "--url", unix, "--key=clap", "--"]),
+        Contender::new(
+            "the same, a line that clap reads",
+            [program, "--url", unix, "--key=clap", "--"],
+        ),
         Contender::new(
             "--schedule and --time-limit, a new key",
             [
@@ -95,13 +99,17 @@ pub(crate) fn compare(server: &Server, etcd: Option<&Etcd>, rounds: usize) {
             ],
         ),
         Contender::new(TCP, [program, "--url", &tcp, "--key", "tcp", "--"]),
-        Contender::new(TLS, [program, "--url", &tls, "--cacert", Server::CERTIFICATE, "--key", "tls", "--"]),
+        Contender::new(
+            TLS,
+            [program, "--url", &tls, "--cacert", Server::CERTIFICATE, "--key", "tls", "--"],
+        ),
         Contender::new(UNGUARDED, [program, "--no-guard", "--url", unix, "--key", "bare", "--"]),
         Contender::new(OLD, [old.as_str(), "--url", unix, "--key", "old", "--"]),
         Contender::new("redis-cli idiom in sh, unix socket", [idiom, Server::SOCKET, "idiom"]),
     ];
-    contenders
-        .extend(etcd.map(|etcd| Contender::new("etcdctl lock, TCP", etcd.lock.iter().map(String::as_str))));
+    contenders.extend(
+        etcd.map(|etcd| Contender::new("etcdctl lock, TCP", etcd.lock.iter().map(String::as_str))),
+    );
     contenders.retain(|contender| !contender.words[0].is_empty());
     take_turns(&mut contenders, rounds);
     let guard_adds = added(&contenders, GUARDED, UNGUARDED);
@@ -119,11 +127,12 @@ pub(crate) fn compare(server: &Server, etcd: Option<&Etcd>, rounds: usize) {
     );
     for contender in &contenders {
         let times = contender.times();
-        let ratio =
-            ratio(&contenders, contender.name, FLOCK).map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
+        let ratio = ratio(&contenders, contender.name, FLOCK)
+            .map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
         let (faults, switches) =
             (contender.median(|cost| cost.faults), contender.median(|cost| cost.switches));
-        let calls = system_calls(&contender.line()).map_or("-".to_owned(), |calls| calls.to_string());
+        let calls =
+            system_calls(&contender.line()).map_or("-".to_owned(), |calls| calls.to_string());
         println!(
             "{:38}{:>7.2}{:>8.2}{:>7.2}{ratio:>9}{faults:>8}{switches:>9}{calls:>7}",
             contender.name,
@@ -152,7 +161,10 @@ pub(crate) fn compare_nodes(rounds: usize) {
     let run_on = |count: usize| {
         let urls = addresses[..count].iter().flat_map(|address| ["--url", address.as_str()]);
         let names = ["redlock-run, 1 light node", "3 light nodes", "5 light nodes"];
-        Contender::new(names[count / 2], [program, "--key", "job"].into_iter().chain(urls).chain(["--"]))
+        Contender::new(
+            names[count / 2],
+            [program, "--key", "job"].into_iter().chain(urls).chain(["--"]),
+        )
     };
     let mut contenders = vec![run_on(1), run_on(3), run_on(5)];
     take_turns(&mut contenders, rounds);
@@ -162,14 +174,21 @@ pub(crate) fn compare_nodes(rounds: usize) {
     println!("{:38}{:>8}{:>8}{:>8}", "", "p10", "median", "p90");
     for contender in &contenders {
         let times = contender.times();
-        println!("{:38}{:>8.2}{:>8.2}{:>8.2}", contender.name, p10(&times), median(&times), p90(&times));
+        println!(
+            "{:38}{:>8.2}{:>8.2}{:>8.2}",
+            contender.name,
+            p10(&times),
+            median(&times),
+            p90(&times)
+        );
     }
     println!("Each further node adds {adds:.2}.");
 }
 
 /// What is measured: what `make build` has built, unless the benchmark was started by hand.
 pub(crate) fn program() -> String {
-    std::env::var("REDLOCK_RUN_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_redlock-run").to_owned())
+    std::env::var("REDLOCK_RUN_BIN")
+        .unwrap_or_else(|_| env!("CARGO_BIN_EXE_redlock-run").to_owned())
 }
 
 /// Runs all of them so many times, interleaved. What does not work here is left out.
@@ -193,8 +212,8 @@ fn take_turns(contenders: &mut Vec<Contender>, rounds: usize) {
     }
 }
 
-/// What one contender takes longer than another, in milliseconds: the median of the differences in each round, which a drift of the
-/// machine touches less than the difference of the medians.
+/// What one contender takes longer than another, in milliseconds: the median of the differences in
+/// each round, which a drift of the machine touches less than the difference of the medians.
 fn added(contenders: &[Contender], with: &str, without: &str) -> Option<f64> {
     pairwise(contenders, with, without, |with, without| (with - without) * 1e3)
 }
@@ -205,11 +224,18 @@ fn ratio(contenders: &[Contender], one: &str, other: &str) -> Option<f64> {
 }
 
 /// The median of what `compare` makes of the seconds of two contenders in each round.
-fn pairwise(contenders: &[Contender], one: &str, other: &str, compare: fn(f64, f64) -> f64) -> Option<f64> {
-    let costs = |name| contenders.iter().find(|contender| contender.name == name).map(|found| &found.costs);
+fn pairwise(
+    contenders: &[Contender],
+    one: &str,
+    other: &str,
+    compare: fn(f64, f64) -> f64,
+) -> Option<f64> {
+    let costs =
+        |name| contenders.iter().find(|contender| contender.name == name).map(|found| &found.costs);
     let pairs = costs(one)?.iter().zip(costs(other)?);
-    let mut compared: Vec<f64> =
-        pairs.map(|(one, other)| compare(one.time.as_secs_f64(), other.time.as_secs_f64())).collect();
+    let mut compared: Vec<f64> = pairs
+        .map(|(one, other)| compare(one.time.as_secs_f64(), other.time.as_secs_f64()))
+        .collect();
     compared.sort_by(f64::total_cmp);
     (!compared.is_empty()).then(|| quantile(&compared, 50))
 }

@@ -24,7 +24,8 @@ impl Etcd {
     /// `None` unless etcd and etcdctl are on the `PATH`.
     pub(crate) fn start() -> Option<Self> {
         let path = std::env::var_os("PATH")?;
-        let etcdctl = std::env::split_paths(&path).map(|dir| dir.join("etcdctl")).find(|it| it.exists())?;
+        let etcdctl =
+            std::env::split_paths(&path).map(|dir| dir.join("etcdctl")).find(|it| it.exists())?;
         let data = TempDir::new_in("/dev/shm").ok()?;
         let port = free_port();
         let [clients, peers] = [port, free_port()].map(|port| format!("http://127.0.0.1:{port}"));
@@ -34,10 +35,12 @@ impl Etcd {
         etcd.args(["--listen-peer-urls", &peers]);
         // SAFETY: prctl(2) is safe between fork and exec.
         unsafe { etcd.pre_exec(|| Ok(prctl::set_pdeathsig(Signal::SIGKILL)?)) };
-        let lock =
-            [etcdctl.to_str()?, "--endpoints", &clients, "lock", "job", "--"].map(str::to_owned).into();
+        let lock = [etcdctl.to_str()?, "--endpoints", &clients, "lock", "job", "--"]
+            .map(str::to_owned)
+            .into();
         let etcd = Self { process: etcd.spawn().ok()?, lock, port, _data: data };
-        let (began, first_run) = (Instant::now(), [&etcd.lock[..], &["/bin/true".to_owned()]].concat());
+        let (began, first_run) =
+            (Instant::now(), [&etcd.lock[..], &["/bin/true".to_owned()]].concat());
         while cost::of(&first_run).is_none() {
             assert!(began.elapsed() < Duration::from_secs(30), "etcd grants a lock");
             thread::sleep(Duration::from_millis(100));
@@ -47,7 +50,10 @@ impl Etcd {
 
     /// Like [`Self::lock`], through a proxy on this port.
     pub(crate) fn lock_at(&self, port: u16) -> Vec<String> {
-        self.lock.iter().map(|word| word.replace(&format!(":{}", self.port), &format!(":{port}"))).collect()
+        self.lock
+            .iter()
+            .map(|word| word.replace(&format!(":{}", self.port), &format!(":{port}")))
+            .collect()
     }
 }
 

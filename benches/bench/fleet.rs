@@ -37,7 +37,12 @@ pub(crate) fn show(server: &Server, rounds: usize) {
 
     println!("{}:", fleet.fill(100, scaled(1_000_000)));
     fleet.row("  acquire a b", "acquire --ttl 1m --wait 2s job-1 job-2", 0, "no SCAN");
-    fleet.row("  release a b", &format!("release --token {} job-1 job-2", output().trim()), 0, "no SCAN");
+    fleet.row(
+        "  release a b",
+        &format!("release --token {} job-1 job-2", output().trim()),
+        0,
+        "no SCAN",
+    );
     fleet.row("  status a b c", "status job-1 job-2 job-3", 1, "no SCAN");
     fleet.row("  status", "status", 0, "200 trips, none slow");
     fleet.row("  pause, three patterns", "pause job-1* job-2* *-33", 0, "the same");
@@ -62,13 +67,20 @@ fn output() -> String {
 
 fn start(url: &str, line: &str) -> Child {
     let mut command = Command::new(crate::cycle::program());
-    command.args(line.split(' ')).env("REDLOCK_RUN_CONFIG", "/dev/null").env("REDLOCK_RUN_URL", url);
-    command.stdin(Stdio::null()).stdout(File::create(OUTPUT).expect("a file")).stderr(Stdio::null());
+    command
+        .args(line.split(' '))
+        .env("REDLOCK_RUN_CONFIG", "/dev/null")
+        .env("REDLOCK_RUN_URL", url);
+    command
+        .stdin(Stdio::null())
+        .stdout(File::create(OUTPUT).expect("a file"))
+        .stderr(Stdio::null());
     command.spawn().expect("redlock-run can be run")
 }
 
 impl Fleet<'_> {
-    /// Leaves Redis with this many locks, each with the records of five runs, and other keys. Returns that in words.
+    /// Leaves Redis with this many locks, each with the records of five runs, and other keys.
+    /// Returns that in words.
     fn fill(&self, locks: usize, others: usize) -> String {
         self.server.ask("FLUSHALL");
         for _ in 0..5 {
@@ -107,7 +119,8 @@ impl Fleet<'_> {
         // Not from wait4(2), whose figure includes what this program had before the exec.
         let mut peak = 0.0;
         let ended = loop {
-            let facts = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
+            let facts =
+                fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
             peak = number_after(&facts, "VmHWM:").map_or(peak, |kib| kib / 1024.0);
             match child.try_wait().expect("a child") {
                 Some(ended) => break ended,

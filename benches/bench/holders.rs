@@ -1,4 +1,5 @@
-//! What holders cost while their jobs run and nothing happens: Redis in requests, their host in processor time and memory.
+//! What holders cost while their jobs run and nothing happens: Redis in requests, their host in
+//! processor time and memory.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,11 +9,14 @@ use std::time::Duration;
 
 use crate::server::Server;
 
-/// Exactly three renewals of the default lease. In a longer time, some holders would renew a fourth time.
+/// Exactly three renewals of the default lease. In a longer time, some holders would renew a fourth
+/// time.
 const WATCHED: Duration = Duration::from_millis(24_200);
 
 pub(crate) fn show(server: &Server) {
-    println!("\nHolders while their jobs sleep: requests and milliseconds of processor time a second;");
+    println!(
+        "\nHolders while their jobs sleep: requests and milliseconds of processor time a second;"
+    );
     println!("KiB of memory (PSS) for each wrapper with its guard");
     println!("{:38}{:>8}{:>11}{:>8}", "", "requests", "processor", "memory");
     let program = crate::cycle::program();
@@ -26,7 +30,15 @@ pub(crate) fn show(server: &Server) {
 fn row(server: &Server, name: &str, program: &str, count: u32) {
     let start = |number: u32| {
         let mut command = Command::new(program);
-        command.args(["--url", Server::URL, "--key", &format!("holder-{number}"), "--", "sleep", "120"]);
+        command.args([
+            "--url",
+            Server::URL,
+            "--key",
+            &format!("holder-{number}"),
+            "--",
+            "sleep",
+            "120",
+        ]);
         command.env("REDLOCK_RUN_CONFIG", "/dev/null").stdin(Stdio::null());
         command.spawn().expect("redlock-run can be run")
     };
@@ -36,7 +48,8 @@ fn row(server: &Server, name: &str, program: &str, count: u32) {
     let program = fs::canonicalize(program).ok();
     let mut processes = entries("/proc".into());
     processes.retain(|process| fs::read_link(process.join("exe")).ok() == program);
-    let threads: Vec<_> = processes.iter().flat_map(|process| entries(process.join("task"))).collect();
+    let threads: Vec<_> =
+        processes.iter().flat_map(|process| entries(process.join("task"))).collect();
     let nanos_before = sum(&threads, "schedstat", "");
     server.ask("CONFIG RESETSTAT");
     sleep(WATCHED);

@@ -1,5 +1,6 @@
-//! Nodes that cost this machine next to nothing: one thread grants every lock on all of them. Real servers would
-//! share the processors with the program that is measured; in a fleet they are other machines.
+//! Nodes that cost this machine next to nothing: one thread grants every lock on all of them. Real
+//! servers would share the processors with the program that is measured; in a fleet they are other
+//! machines.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -22,9 +23,12 @@ fn serve(listeners: &[TcpListener]) {
     // Each with whether it has been granted a lock.
     let mut clients: Vec<(TcpStream, bool)> = Vec::new();
     loop {
-        let sockets =
-            listeners.iter().map(AsFd::as_fd).chain(clients.iter().map(|(client, _)| client.as_fd()));
-        let mut fds: Vec<PollFd> = sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)).collect();
+        let sockets = listeners
+            .iter()
+            .map(AsFd::as_fd)
+            .chain(clients.iter().map(|(client, _)| client.as_fd()));
+        let mut fds: Vec<PollFd> =
+            sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)).collect();
         if poll(&mut fds, PollTimeout::NONE).is_err() {
             continue;
         }
@@ -40,7 +44,8 @@ fn serve(listeners: &[TcpListener]) {
     }
 }
 
-/// The first request is answered as an acquisition, the others with "ours". False: the client has left.
+/// The first request is answered as an acquisition, the others with "ours". False: the client has
+/// left.
 fn answer(client: &mut TcpStream, granted: &mut bool) -> bool {
     let mut request = [0; 8192];
     let reply: &[u8] = if *granted {

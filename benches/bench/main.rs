@@ -1,11 +1,13 @@
 //! `make bench`: what a run costs beside flock(1), a C program and the redis-cli idiom; how fast a
-//! lock passes from one waiter to the next, also over a slow link; what idle holders cost.
-//! Last come what the verbs cost in a large fleet, and what the alert costs Redis. `ONLY=fleet` or `ONLY=alert` leaves out
-//! the rest, and fewer `ROUNDS` shrink those two. `OLD` lists other programs to compare with, with colons between their
-//! absolute paths. The alert's table shows all of them, and the other tables the last.
+//! lock passes from one waiter to the next, also over a slow link; what idle holders cost. Last
+//! come what the verbs cost in a large fleet, and what the alert costs Redis. `ONLY=fleet` or
+//! `ONLY=alert` leaves out the rest, and fewer `ROUNDS` shrink those two. `OLD` lists other
+//! programs to compare with, with colons between their absolute paths. The alert's table shows all
+//! of them, and the other tables the last.
 //!
 //! No limits are enforced: the machine it runs on decides the absolute figures, so read the ratios,
-//! which come from one and the same run. `ROUNDS` (default 1000) sets the length of the first table.
+//! which come from one and the same run. `ROUNDS` (default 1000) sets the length of the first
+//! table.
 
 mod alert;
 mod contention;

@@ -17,7 +17,8 @@ pub(crate) struct Server {
     control: UnixStream,
     /// The TCP port on 127.0.0.1.
     pub(crate) port: u16,
-    /// The one where TLS is spoken, with [`Server::CERTIFICATE`]; nobody listens there without openssl(1).
+    /// The one where TLS is spoken, with [`Server::CERTIFICATE`]; nobody listens there without
+    /// openssl(1).
     pub(crate) tls_port: u16,
 }
 
@@ -34,21 +35,23 @@ impl Server {
 
     /// Starts the server and makes its directory, which goes when the server does, the current one.
     pub(crate) fn start() -> Self {
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("bench-{}", std::process::id()));
+        let directory =
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("bench-{}", std::process::id()));
         fs::create_dir(&directory).expect("a directory under target/ can be made");
         let (port, tls_port) = (free_port(), free_port());
         let tls = format!(
             "--tls-port {tls_port} --tls-cert-file redis.crt --tls-key-file redis.key --tls-ca-cert-file redis.crt --tls-auth-clients no"
         );
         let tls = if certify(&directory) { tls.split(' ').collect() } else { Vec::new() };
-        let mut keeper = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/private-redis"))
-            .arg(&directory)
-            .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
-            .args(tls)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("scripts/private-redis can be run");
+        let mut keeper =
+            Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/private-redis"))
+                .arg(&directory)
+                .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
+                .args(tls)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("scripts/private-redis can be run");
         let mut answer = String::new();
         BufReader::new(keeper.stdout.take().expect("stdout is a pipe"))
             .read_line(&mut answer)
@@ -85,7 +88,8 @@ impl Server {
     /// The number with this `name` in a `section` of INFO.
     pub(crate) fn figure(&self, section: &str, name: &str) -> f64 {
         let info = self.ask(&format!("INFO {section}"));
-        let figure = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
+        let figure =
+            info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
         figure.expect("INFO has this figure")
     }
 
@@ -122,5 +126,7 @@ fn certify(directory: &Path) -> bool {
 
 /// The number behind `prefix`, which begins a line of `info`; 0 if there is none.
 fn number_after(info: &str, prefix: &str) -> u32 {
-    info.lines().find_map(|line| line.strip_prefix(prefix)?.split(',').next()?.parse().ok()).unwrap_or(0)
+    info.lines()
+        .find_map(|line| line.strip_prefix(prefix)?.split(',').next()?.parse().ok())
+        .unwrap_or(0)
 }

@@ -1,4 +1,5 @@
-//! What a run and a hand-over cost over a real network, where only the number of round trips counts.
+//! What a run and a hand-over cost over a real network, where only the number of round trips
+//! counts.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -12,7 +13,8 @@ use crate::etcd::Etcd;
 use crate::server::Server;
 use crate::table::quantile;
 
-/// What the link adds to each round trip. It is long, so that the time on both machines is small beside it.
+/// What the link adds to each round trip. It is long, so that the time on both machines is small
+/// beside it.
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
 const RUNS: usize = 9;
@@ -32,7 +34,10 @@ pub(crate) fn show(server: &Server, etcd: Option<&Etcd>) {
     let rows = [
         ("redlock-run", Some((ours(program()), server.port))),
         ("OLD", old.map(|old| (ours(old), server.port))),
-        ("etcdctl lock", etcd.map(|etcd| (Box::new(|port| etcd.lock_at(port)) as Lock<'_>, etcd.port))),
+        (
+            "etcdctl lock",
+            etcd.map(|etcd| (Box::new(|port| etcd.lock_at(port)) as Lock<'_>, etcd.port)),
+        ),
     ];
     println!(
         "\nThrough a link that adds {ROUND_TRIP:?} to each round trip, in round trips; connecting is not delayed"
@@ -67,7 +72,8 @@ fn hand_over(lock: &[String], waiters: usize) -> f64 {
     let log = tempfile::NamedTempFile::new().expect("a file");
     // The job lasts so long that the run before it is back in the wait queue by its end.
     let job = "LC_ALL=C; echo $EPOCHREALTIME >>$0; sleep 0.6; echo $EPOCHREALTIME >>$0";
-    let words = [lock, &["/bin/bash", "-c", job, &log.path().to_string_lossy()].map(str::to_owned)].concat();
+    let words = [lock, &["/bin/bash", "-c", job, &log.path().to_string_lossy()].map(str::to_owned)]
+        .concat();
     thread::scope(|scope| {
         for _ in 0..=waiters {
             scope.spawn(|| {
@@ -82,7 +88,8 @@ fn hand_over(lock: &[String], waiters: usize) -> f64 {
     median(times[1..].chunks_exact(2).map(|pair| pair[1] - pair[0]).collect())
 }
 
-/// Starts a proxy for the server on `port`, which lasts until this program ends. Returns the proxy's port.
+/// Starts a proxy for the server on `port`, which lasts until this program ends. Returns the
+/// proxy's port.
 fn link_to(port: u16) -> u16 {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a loopback port");
     let own_port = listener.local_addr().expect("an address").port();

@@ -27,7 +27,8 @@ pub(super) enum BackstopStep {
 }
 
 impl Backstop {
-    /// Decides the next action. The guard gets `half_margin` to finish killing the job before the wrapper takes over.
+    /// Decides the next action. The guard gets `half_margin` to finish killing the job before the
+    /// wrapper takes over.
     pub(super) fn next_step(
         &mut self,
         now: BootTime,
@@ -43,9 +44,12 @@ impl Backstop {
                 self.overdue_since = Some(now);
                 BackstopStep::KillKnown
             }
-            // Count from when we noticed, not from the deadline: wrapper and guard may both have just been resumed.
+            // Count from when we noticed, not from the deadline: wrapper and guard may both have
+            // just been resumed.
             Some(since) if now < since + half_margin => BackstopStep::Wait,
-            Some(since) => BackstopStep::KillTree { guard_hangs: now >= since + GUARD_HANG_TIMEOUT },
+            Some(since) => {
+                BackstopStep::KillTree { guard_hangs: now >= since + GUARD_HANG_TIMEOUT }
+            }
         }
     }
 }

@@ -68,24 +68,31 @@ impl JobEnd {
 }
 
 impl JobStatus {
-    /// Returns why a job ended with this status. `so_far` is the reason that is known now, and `at_guard_death` is the reason that was known when the guard died.
+    /// Returns why a job ended with this status. `so_far` is the reason that is known now, and
+    /// `at_guard_death` is the reason that was known when the guard died.
     pub(super) fn end_reason(
         self,
         so_far: Option<JobEndReason>,
         at_guard_death: Option<JobEndReason>,
     ) -> JobEndReason {
         match at_guard_death {
-            // The kernel sends the leader KILL when the guard dies. Any other status means that it had already ended.
-            Some(JobEndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => JobEndReason::Itself,
+            // The kernel sends the leader KILL when the guard dies. Any other status means that it
+            // had already ended.
+            Some(JobEndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => {
+                JobEndReason::Itself
+            }
             Some(reason) => reason,
             None => so_far.unwrap_or(JobEndReason::Itself),
         }
     }
 
-    /// Whether the job probably ended because of `signal`. `ago` is the time since the signal was sent.
+    /// Whether the job probably ended because of `signal`. `ago` is the time since the signal was
+    /// sent.
     ///
-    /// - It did if it was killed by the signal, or exited with 128 + the signal's number, as shells report it.
-    /// - It did not if it exited with 0 after HUP. HUP often means "reload", so we assume that the job survived the signal and later finished normally.
+    /// - It did if it was killed by the signal, or exited with 128 + the signal's number, as shells
+    ///   report it.
+    /// - It did not if it exited with 0 after HUP. HUP often means "reload", so we assume that the
+    ///   job survived the signal and later finished normally.
     /// - With any other status, it did if it ended within ten seconds.
     pub(super) fn may_be_caused_by(self, signal: i32, ago: Duration) -> bool {
         match self {
@@ -115,7 +122,11 @@ mod tests {
             (Killed(libc::SIGKILL), Some(Lease), Some(Lease), Lease),
             (Killed(libc::SIGKILL), Some(Lease), Some(Itself), Itself),
         ] {
-            assert_eq!(status.end_reason(so_far, at_guard_death), reason, "{status:?} {at_guard_death:?}");
+            assert_eq!(
+                status.end_reason(so_far, at_guard_death),
+                reason,
+                "{status:?} {at_guard_death:?}"
+            );
         }
     }
 

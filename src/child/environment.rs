@@ -4,10 +4,12 @@ use std::borrow::Cow;
 use std::ffi::{CStr, c_char};
 use std::io::Write;
 
-/// The job never inherits this variable from the caller, where it would be the fencing token of another lock.
+/// The job never inherits this variable from the caller, where it would be the fencing token of
+/// another lock.
 const FENCING_TOKEN_VARIABLE: &[u8] = b"REDLOCK_RUN_FENCING_TOKEN";
 
-/// This variable holds the pidfd inode number of the process in `LISTEN_PID`. The job's number is unknown before the fork, so the variable is removed; libsystemd treats it as optional.
+/// This variable holds the pidfd inode number of the process in `LISTEN_PID`. The job's number is
+/// unknown before the fork, so the variable is removed; libsystemd treats it as optional.
 const LISTEN_PIDFDID: &[u8] = b"LISTEN_PIDFDID";
 
 /// The digits of the largest pid, plus a NUL.
@@ -16,7 +18,8 @@ const MAX_PID_BYTES: usize = 11;
 /// Upper limit for the number of variables that a run adds.
 const MAX_ADDITIONS: usize = 16;
 
-/// The job's environment. It is prepared before the fork and completed after it, when no memory may be allocated.
+/// The job's environment. It is prepared before the fork and completed after it, when no memory may
+/// be allocated.
 pub(super) struct Environment {
     /// NUL-terminated entries. An owned one is `NAME=` followed by space for the job's pid.
     entries: Vec<Cow<'static, [u8]>>,
@@ -25,9 +28,9 @@ pub(super) struct Environment {
 }
 
 impl Environment {
-    /// Copies the caller's environment. A variable `…_PID` whose value is `our_pid` will get the job's pid instead: a
-    /// service manager uses these to name the process that takes its sockets (`LISTEN_PID`) or sends keep-alives
-    /// (`WATCHDOG_PID`).
+    /// Copies the caller's environment. A variable `…_PID` whose value is `our_pid` will get the
+    /// job's pid instead: a service manager uses these to name the process that takes its sockets
+    /// (`LISTEN_PID`) or sends keep-alives (`WATCHDOG_PID`).
     pub(super) fn new(mut caller: Vec<&'static CStr>, our_pid: Option<u32>) -> Self {
         let has_our_pid = |entry: &CStr| {
             let number = || entry.to_str().ok()?.split_once('=')?.1.parse().ok();
@@ -44,15 +47,19 @@ impl Environment {
         let room = caller.len() + MAX_ADDITIONS;
         let mut entries = Vec::with_capacity(room);
         for entry in caller {
-            let with_pid =
-                has_our_pid(entry).then(|| [variable_name(entry), b"=", &[0; MAX_PID_BYTES]].concat());
+            let with_pid = has_our_pid(entry)
+                .then(|| [variable_name(entry), b"=", &[0; MAX_PID_BYTES]].concat());
             entries.push(with_pid.map_or(entry.to_bytes_with_nul().into(), Cow::Owned));
         }
         Self { entries, pointers: Vec::with_capacity(room + 1) }
     }
 
-    /// Returns the list for execve(2). The `additions` replace the caller's entries of the same names.
-    pub(super) fn finish_envp(&mut self, additions: impl Iterator<Item = &'static CStr>) -> &[*const c_char] {
+    /// Returns the list for execve(2). The `additions` replace the caller's entries of the same
+    /// names.
+    pub(super) fn finish_envp(
+        &mut self,
+        additions: impl Iterator<Item = &'static CStr>,
+    ) -> &[*const c_char] {
         for addition in additions {
             let name = variable_name(addition);
             self.entries.retain(|entry| !matches!(entry.strip_prefix(name), Some([b'=' | 0, ..])));
@@ -82,10 +89,14 @@ mod tests {
     /// The environment as the job would see it.
     fn job_environment(caller: &[&'static CStr]) -> Vec<String> {
         let mut environment = Environment::new(caller.to_vec(), Some(7));
-        let entries =
-            environment.finish_envp([c"KEY=new"].into_iter()).iter().take_while(|entry| !entry.is_null());
+        let entries = environment
+            .finish_envp([c"KEY=new"].into_iter())
+            .iter()
+            .take_while(|entry| !entry.is_null());
         // SAFETY: the strings live as long as `environment`.
-        entries.map(|entry| unsafe { CStr::from_ptr(*entry) }.to_str().unwrap().to_owned()).collect()
+        entries
+            .map(|entry| unsafe { CStr::from_ptr(*entry) }.to_str().unwrap().to_owned())
+            .collect()
     }
 
     #[test]

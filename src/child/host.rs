@@ -1,4 +1,5 @@
-//! What a run needs of its host. Sandboxes refuse some of these system calls, so `redlock-run check` tries each of them too.
+//! What a run needs of its host. Sandboxes refuse some of these system calls, so
+//! `redlock-run check` tries each of them too.
 
 use super::message;
 use super::shared_state::SharedState;
@@ -22,15 +23,16 @@ pub struct StartError {
     pub hint: Option<&'static str>,
 }
 
-/// Returns a function for [`Result::map_err`] that turns an error into a [`StartError`] with the message `what`.
+/// Returns a function for [`Result::map_err`] that turns an error into a [`StartError`] with the
+/// message `what`.
 pub(super) fn to_start_error<E: Into<io::Error>>(what: &'static str) -> impl Fn(E) -> StartError {
     move |error| StartError { what, reason: error.into(), hint: None }
 }
 
 pub(super) fn require_proc() -> Result<(), StartError> {
     let hint = Some("redlock-run finds the command's processes there: mount -t proc proc /proc");
-    let found =
-        fs::metadata("/proc/self/stat").map_err(to_start_error("cannot read /proc, which must be mounted"));
+    let found = fs::metadata("/proc/self/stat")
+        .map_err(to_start_error("cannot read /proc, which must be mounted"));
     found.map(drop).map_err(|error| StartError { hint, ..error })
 }
 

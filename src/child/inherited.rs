@@ -1,15 +1,17 @@
-//! Records the signal and descriptor state inherited from the caller, so that it can be restored for the job.
+//! Records the signal and descriptor state inherited from the caller, so that it can be restored
+//! for the job.
 //!
-//! The program has no Rust `main`, because Rust's runtime would first ignore SIGPIPE and open `/dev/null` on closed
-//! standard descriptors, losing the original state. [`record_inherited_state`] records the state and then makes the same two changes. (The
-//! runtime also reads `/proc/self/maps` for its stack overflow message, which takes a twentieth of a run.)
+//! The program has no Rust `main`, because Rust's runtime would first ignore SIGPIPE and open
+//! `/dev/null` on closed standard descriptors, losing the original state.
+//! [`record_inherited_state`] records the state and then makes the same two changes. (The runtime
+//! also reads `/proc/self/maps` for its stack overflow message, which takes a twentieth of a run.)
 
 use super::sys;
 use nix::sys::signal::SigSet;
 use std::sync::OnceLock;
 
-// Link the unwinder statically: loading `libgcc_s.so` costs 0.15 ms per run. Without link-time optimisation this has no
-// effect, because the library comes too early in the link order.
+// Link the unwinder statically: loading `libgcc_s.so` costs 0.15 ms per run. Without link-time
+// optimisation this has no effect, because the library comes too early in the link order.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[link(name = "gcc_eh")]
 unsafe extern "C" {}
@@ -28,10 +30,14 @@ struct InheritedState {
 
 static INHERITED_STATE: OnceLock<InheritedState> = OnceLock::new();
 
-/// Records the inherited state; call it at startup. Without this call, as in unit tests, defaults are assumed.
+/// Records the inherited state; call it at startup. Without this call, as in unit tests, defaults
+/// are assumed.
 pub fn record_inherited_state() {
     let state = InheritedState {
-        ignored_signals: CHANGED_SIGNALS.into_iter().filter(|signal| sys::is_ignored(*signal)).collect(),
+        ignored_signals: CHANGED_SIGNALS
+            .into_iter()
+            .filter(|signal| sys::is_ignored(*signal))
+            .collect(),
         closed_fds: (0..3).filter(|fd| sys::is_closed(*fd)).collect(),
         mask: SigSet::thread_get_mask().ok(),
         pid: std::process::id(),

@@ -6,8 +6,9 @@ use super::sys;
 use crate::clock::BootTime;
 use std::time::Duration;
 
-/// How long the wrapper waits for the job to die after KILL. Must exceed `shutdown::NESTED_GUARD_GRACE_PERIOD`, the time that guards of
-/// nested runs get to release their locks.
+/// How long the wrapper waits for the job to die after KILL. Must exceed
+/// `shutdown::NESTED_GUARD_GRACE_PERIOD`, the time that guards of nested runs get to release their
+/// locks.
 pub(super) const UNKILLABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,11 +35,13 @@ pub(super) struct JobState {
     pub(super) was_ended_by_lease: bool,
     /// Why the job was told to end while it still had its lock, if it was.
     pub(super) cutoff_trigger: Option<Trigger>,
-    /// The job was sent KILL because of [`Self::cutoff_trigger`]. The wrapper waits for as long as the job survives.
+    /// The job was sent KILL because of [`Self::cutoff_trigger`]. The wrapper waits for as long as
+    /// the job survives.
     pub(super) was_killed_at_cutoff: bool,
     /// When the wrapper learned that a process of the job was sent KILL for another reason.
     pub(super) killed_at: Option<BootTime>,
-    /// The reason for the job's end, as known when the guard died. `None` unless the guard has died.
+    /// The reason for the job's end, as known when the guard died. `None` unless the guard has
+    /// died.
     pub(super) reason_at_guard_death: Option<JobEndReason>,
 }
 
@@ -63,7 +66,8 @@ impl JobState {
 
     /// Cancels the job if it has not started yet, and records why it ends.
     pub(super) fn note_guard_death(&mut self, shared: SharedState) {
-        if matches!(self.phase, JobPhase::Starting | JobPhase::Running(_)) && shared.forbid_start() {
+        if matches!(self.phase, JobPhase::Starting | JobPhase::Running(_)) && shared.forbid_start()
+        {
             // If the guard had forked the job, that process died before its exec.
             self.phase = JobPhase::Failed(JobEndReason::NoGuard);
         }
@@ -72,9 +76,11 @@ impl JobState {
         self.reason_at_guard_death = Some(self.reason_so_far().unwrap_or(otherwise));
     }
 
-    /// Why we are ending the job. After `stop --force` the job's own status counts, as after a plain stop.
+    /// Why we are ending the job. After `stop --force` the job's own status counts, as after a
+    /// plain stop.
     fn reason_so_far(&self) -> Option<JobEndReason> {
-        let timed_out = (self.cutoff_trigger == Some(Trigger::TimeLimit)).then_some(JobEndReason::TimeLimit);
+        let timed_out =
+            (self.cutoff_trigger == Some(Trigger::TimeLimit)).then_some(JobEndReason::TimeLimit);
         self.was_ended_by_lease.then_some(JobEndReason::Lease).or(timed_out)
     }
 

@@ -1,12 +1,15 @@
 //! How the leader ends decides what else has to end before the lock may be released:
 //!
-//! - If the leader exits, or dies of PIPE (`… | head`), its group must end only if the job was asked to end. The group gets no signal.
-//! - If the leader dies of HUP, INT, QUIT or TERM, its group must end. The group gets that signal if only the leader got it.
-//! - If the leader dies of any other signal (it was killed or has crashed), its group must end. The group gets TERM, unless it was already required to end.
+//! - If the leader exits, or dies of PIPE (`… | head`), its group must end only if the job was
+//!   asked to end. The group gets no signal.
+//! - If the leader dies of HUP, INT, QUIT or TERM, its group must end. The group gets that signal
+//!   if only the leader got it.
+//! - If the leader dies of any other signal (it was killed or has crashed), its group must end. The
+//!   group gets TERM, unless it was already required to end.
 //!
-//! Whenever the leader's group must end, so must the job's other groups in the same session, such as the one that
-//! timeout(1) creates. They get TERM once their parent has ended. All get KILL after `--kill-after`. A daemon in its
-//! own session keeps running.
+//! Whenever the leader's group must end, so must the job's other groups in the same session, such
+//! as the one that timeout(1) creates. They get TERM once their parent has ended. All get KILL
+//! after `--kill-after`. A daemon in its own session keeps running.
 
 use super::end::JobStatus;
 use super::shared_state::EndScope;
@@ -22,7 +25,8 @@ pub(super) enum RestOfGroup {
     GetsSignal(i32),
 }
 
-/// Decides what happens to the rest of the leader's group, by the rules in this module's documentation.
+/// Decides what happens to the rest of the leader's group, by the rules in this module's
+/// documentation.
 pub(super) fn rest_of_group(
     status: JobStatus,
     leader_only_signal: Option<i32>,
@@ -37,7 +41,9 @@ pub(super) fn rest_of_group(
                 RestOfGroup::MustEnd
             }
         }
-        JobStatus::Killed(_) if must_end == EndScope::Leader => RestOfGroup::GetsSignal(libc::SIGTERM),
+        JobStatus::Killed(_) if must_end == EndScope::Leader => {
+            RestOfGroup::GetsSignal(libc::SIGTERM)
+        }
         JobStatus::Killed(_) => RestOfGroup::MustEnd,
     }
 }

@@ -1,6 +1,7 @@
 //! Messages between wrapper and guard.
 //!
-//! Each message is one packet, so it arrives whole and in order. The wrapper can still read the messages of a guard that is dead.
+//! Each message is one packet, so it arrives whole and in order. The wrapper can still read the
+//! messages of a guard that is dead.
 
 use super::end::{JobEndReason, JobStatus, Trigger};
 use super::shared_state::EndScope;
@@ -53,13 +54,14 @@ pub(super) type ChannelToParent = Channel<Order, Report>;
 pub(super) type ChannelToWrapper = Channel<Report, Order>;
 
 pub(super) fn channel() -> nix::Result<(ChannelToParent, ChannelToWrapper)> {
-    let (one, other) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
+    let (one, other) =
+        socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
     Ok((Channel(one, PhantomData), Channel(other, PhantomData)))
 }
 
 impl<S: Copy, R: Copy> Channel<S, R> {
-    /// Sends a message. Never waits, and neither allocates nor takes a lock: the job calls it before its execve(2).
-    /// A few hundred bytes at most are ever unread, so there is always room.
+    /// Sends a message. Never waits, and neither allocates nor takes a lock: the job calls it
+    /// before its execve(2). A few hundred bytes at most are ever unread, so there is always room.
     pub(super) fn send(&self, message: S) {
         let start = (&raw const message).cast();
         let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
@@ -79,14 +81,17 @@ impl<S: Copy, R: Copy> Channel<S, R> {
         let mut message = MaybeUninit::<R>::uninit();
         loop {
             // SAFETY: `message` has room for `size_of::<R>()` bytes.
-            let length =
-                unsafe { libc::recv(self.0.as_raw_fd(), message.as_mut_ptr().cast(), size_of::<R>(), flags) };
+            let length = unsafe {
+                libc::recv(self.0.as_raw_fd(), message.as_mut_ptr().cast(), size_of::<R>(), flags)
+            };
             match (length, Errno::last()) {
-                // ECONNRESET is returned once if the peer died with unread messages. The messages that the peer sent can still be read.
+                // ECONNRESET is returned once if the peer died with unread messages. The messages
+                // that the peer sent can still be read.
                 (-1, Errno::EINTR | Errno::ECONNRESET) => {}
                 (-1, Errno::EAGAIN) => return Err(TryRecvError::Empty),
                 (length, _) if length.cast_unsigned() == size_of::<R>() => {
-                    // SAFETY: the message is an `R`, sent by `send` in a fork of this process, where an `R` has the same bytes.
+                    // SAFETY: the message is an `R`, sent by `send` in a fork of this process,
+                    // where an `R` has the same bytes.
                     return Ok(unsafe { message.assume_init() });
                 }
                 _ => return Err(TryRecvError::Disconnected),
@@ -126,7 +131,8 @@ mod tests {
         for report in reports {
             assert_eq!(ours.receive(), Ok(report));
         }
-        // Block here: a process that another test has just forked keeps the other end open until its exec.
+        // Block here: a process that another test has just forked keeps the other end open until
+        // its exec.
         assert_eq!(ours.receive_blocking(), Err(TryRecvError::Disconnected));
     }
 }

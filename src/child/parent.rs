@@ -1,5 +1,5 @@
-//! The wrapper's view of the job's parent. That is the guard, or the wrapper itself with `--no-guard` or after the guard
-//! has died.
+//! The wrapper's view of the job's parent. That is the guard, or the wrapper itself with
+//! `--no-guard` or after the guard has died.
 
 use super::guard::Guard;
 use super::message::{ChannelToParent, Order};
@@ -13,7 +13,8 @@ pub(super) enum Parent {
     Guard(Guard),
     Wrapper {
         shutdown: Box<Shutdown>,
-        /// The channel on which the job reports its start or a failed exec. `None` once the job has closed it.
+        /// The channel on which the job reports its start or a failed exec. `None` once the job has
+        /// closed it.
         job: Option<ChannelToParent>,
     },
 }
@@ -34,7 +35,9 @@ impl Parent {
         }
     }
 
-    /// Whether `leader` is safe to signal, because its pid cannot have been reused. The guard does not reap the leader until the guard is dismissed. Without a guard, the leader must still be our child.
+    /// Whether `leader` is safe to signal, because its pid cannot have been reused. The guard does
+    /// not reap the leader until the guard is dismissed. Without a guard, the leader must still be
+    /// our child.
     pub(super) fn may_signal(&self, leader: i32) -> bool {
         let is_our_child =
             || Process::read(leader).is_some_and(|process| process.parent == getpid().as_raw());
@@ -47,7 +50,8 @@ impl Parent {
         if sys::take_stop_signal(guard.pid).is_some() {
             sys::send_signal(guard.pid, libc::SIGCONT);
         }
-        // Do not reap the guard or the leader: their deaths are noticed elsewhere, and the leader's status is still needed.
+        // Do not reap the guard or the leader: their deaths are noticed elsewhere, and the leader's
+        // status is still needed.
         sys::reap_zombies(&[guard.pid, leader]);
     }
 
@@ -59,7 +63,9 @@ impl Parent {
         }
     }
 
-    /// Kills the job's processes because the guard is late. Kills the guard too if `guard_hangs`, or if only the leader is left. Killing the guard earlier would reparent its children to us, where they could be confused with unrelated orphans.
+    /// Kills the job's processes because the guard is late. Kills the guard too if `guard_hangs`,
+    /// or if only the leader is left. Killing the guard earlier would reparent its children to us,
+    /// where they could be confused with unrelated orphans.
     pub(super) fn kill_job_for_late_guard(&self, leader: i32, guard_hangs: bool) {
         let Self::Guard(guard) = self else { return };
         let tree = self.tree(leader);

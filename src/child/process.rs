@@ -14,8 +14,8 @@ const ENVIRONMENT_RETRY_DELAY: Duration = Duration::from_micros(100);
 /// How often the environment of a process is read at most.
 const MAX_ENVIRONMENT_READS: u32 = 20;
 
-/// How many empty or truncated reads of an environment it takes to accept the result. An exec can cut a single read
-/// short.
+/// How many empty or truncated reads of an environment it takes to accept the result. An exec can
+/// cut a single read short.
 const MAX_INCOMPLETE_READS: u32 = 8;
 
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +37,8 @@ pub(super) struct Process {
 impl Process {
     /// Reads the process from `/proc`. Returns `None` if there is no such process.
     pub(super) fn read(pid: i32) -> Option<Self> {
-        // One read(2) returns the whole file: three system calls per process, where fs::read needs five.
+        // One read(2) returns the whole file: three system calls per process, where fs::read needs
+        // five.
         let mut stat = [0; 1024];
         let length = File::open(format!("/proc/{pid}/stat")).ok()?.read(&mut stat).ok()?;
         parse_stat(pid, &stat[..length])
@@ -61,7 +62,8 @@ pub(super) fn list_all() -> Vec<Process> {
 /// The name of each run's guard.
 pub(super) const GUARD_PROCESS_NAME: &std::ffi::CStr = c"redlock-guard";
 
-/// Lists all processes, or gives up at `limit` and returns `None`. On a busy machine, a 5 ms scan has taken 190 ms.
+/// Lists all processes, or gives up at `limit` and returns `None`. On a busy machine, a 5 ms scan
+/// has taken 190 ms.
 pub(super) fn list_all_before(limit: BootTime) -> Option<Vec<Process>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok) {
@@ -74,19 +76,22 @@ pub(super) fn list_all_before(limit: BootTime) -> Option<Vec<Process>> {
     Some(found)
 }
 
-/// The nearest ancestor of this process that is among `pids`, and whose command line has `word` in it. Reads each
-/// ancestor only once, because `pids` may be hundreds of readers.
+/// The nearest ancestor of this process that is among `pids`, and whose command line has `word` in
+/// it. Reads each ancestor only once, because `pids` may be hundreds of readers.
 pub fn nearest_ancestor_among(pids: &[u32], word: &[u8]) -> Option<u32> {
     if pids.is_empty() {
         return None;
     }
-    let parent =
-        |pid: &u32| u32::try_from(Process::read(pid.cast_signed())?.parent).ok().filter(|pid| *pid > 0);
+    let parent = |pid: &u32| {
+        u32::try_from(Process::read(pid.cast_signed())?.parent).ok().filter(|pid| *pid > 0)
+    };
     let has_word = |pid: &u32| {
         let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         words.windows(word.len()).any(|part| part == word)
     };
-    std::iter::successors(parent(&std::process::id()), parent).filter(|pid| pids.contains(pid)).find(has_word)
+    std::iter::successors(parent(&std::process::id()), parent)
+        .filter(|pid| pids.contains(pid))
+        .find(has_word)
 }
 
 /// Parses `/proc/PID/stat`. The process name in it may contain spaces and parentheses.
@@ -97,7 +102,8 @@ fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
     let group = fields.next()?.parse().ok()?;
-    // Field 20 is the number of threads. A process whose first thread has ended is shown as a zombie while the other threads go on.
+    // Field 20 is the number of threads. A process whose first thread has ended is shown as a
+    // zombie while the other threads go on.
     let threads: u32 = fields.nth(20 - 6)?.parse().ok()?;
     let start_ticks = fields.nth(22 - 21).and_then(|ticks| ticks.parse().ok()).unwrap_or_default();
     let ended = matches!(state, "Z" | "X");
@@ -108,7 +114,8 @@ fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
         is_dead: ended && threads <= 1,
         is_stopped: state == "T",
         start_ticks,
-        // Field 51 is the address where the environment ends, which is set last. Zombies have none either.
+        // Field 51 is the address where the environment ends, which is set last. Zombies have none
+        // either.
         is_executing: !ended && fields.nth(51 - 23) == Some("0"),
         is_guard: stat[..end].ends_with(GUARD_PROCESS_NAME.to_bytes()),
     })
@@ -152,8 +159,9 @@ mod tests {
 
     #[test]
     fn a_zombie_whose_other_threads_go_on_is_alive() {
-        let stat =
-            |threads| format!("7 (redlock-guard) Z 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 {threads} 0");
+        let stat = |threads| {
+            format!("7 (redlock-guard) Z 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 {threads} 0")
+        };
         assert!(!parse_stat(7, stat(2).as_bytes()).unwrap().is_dead);
         let one = parse_stat(7, stat(1).as_bytes()).unwrap();
         assert!(one.is_dead && one.is_guard);
@@ -161,7 +169,8 @@ mod tests {
 
     #[test]
     fn names_with_parentheses_and_spaces_are_parsed() {
-        let process = parse_stat(7, b"7 (a) b) (c) T 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 1 0").unwrap();
+        let process =
+            parse_stat(7, b"7 (a) b) (c) T 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 1 0").unwrap();
         assert_eq!((process.parent, process.group), (5, 6));
         assert!(process.is_stopped && !process.is_dead && !process.is_guard);
     }
@@ -181,8 +190,8 @@ mod tests {
             looks += 1;
             misses += u32::from(!has_environment(pid, b"MARK=ours"));
         }
-        // Allow a few misses, as the process may be descheduled inside execve(2). Without retries, one read in five
-        // misses.
+        // Allow a few misses, as the process may be descheduled inside execve(2). Without retries,
+        // one read in five misses.
         assert!(misses <= looks / 50, "{misses} of {looks} looks");
         drop(child.stdin.take());
         assert!(child.wait().unwrap().code().is_some());

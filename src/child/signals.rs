@@ -1,9 +1,10 @@
 //! Receives signals, with their senders, through a descriptor that can be polled.
 //!
-//! All threads block signals for the whole run, and the main thread reads them with signalfd(2). Without handlers, no
-//! signal is lost during handler setup or between fork and exec, and the job only needs the caller's mask restored.
-//! (signal-hook's `WithOrigin` uses handlers and a pipe instead. Registering all signals with it took 0.3 ms, a tenth of
-//! a run, and a signal that arrived after its pipe was closed caused an endless SIGPIPE loop.)
+//! All threads block signals for the whole run, and the main thread reads them with signalfd(2).
+//! Without handlers, no signal is lost during handler setup or between fork and exec, and the job
+//! only needs the caller's mask restored. (signal-hook's `WithOrigin` uses handlers and a pipe
+//! instead. Registering all signals with it took 0.3 ms, a tenth of a run, and a signal that
+//! arrived after its pipe was closed caused an endless SIGPIPE loop.)
 
 use super::inherited::was_ignored;
 use super::sys;
@@ -17,14 +18,17 @@ pub struct Signals(SignalFd);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReceivedSignal {
     pub signal: i32,
-    /// The process that sent the signal. It is `None` if the kernel did, for a terminal, a timer or a child's end.
+    /// The process that sent the signal. It is `None` if the kernel did, for a terminal, a timer or
+    /// a child's end.
     pub sender: Option<i32>,
     /// The value that sigqueue(3) has sent with the signal.
     pub value: Option<usize>,
 }
 
 impl Signals {
-    /// Blocks all signals in this thread and in the threads that it will start, and receives the signals from now on. A crash of our own still kills this process, because the kernel lets nobody block the SIGSEGV of a memory fault.
+    /// Blocks all signals in this thread and in the threads that it will start, and receives the
+    /// signals from now on. A crash of our own still kills this process, because the kernel lets
+    /// nobody block the SIGSEGV of a memory fault.
     pub fn install() -> io::Result<Self> {
         let mask = SigSet::all();
         mask.thread_set_mask()?;
@@ -37,7 +41,11 @@ impl Signals {
 
     fn read_next(&mut self) -> Option<ReceivedSignal> {
         let info = self.0.read_signal().ok()??;
-        log::debug!("received {} from pid {}", signal_name(info.ssi_signo.cast_signed()), info.ssi_pid);
+        log::debug!(
+            "received {} from pid {}",
+            signal_name(info.ssi_signo.cast_signed()),
+            info.ssi_pid
+        );
         Some(ReceivedSignal {
             signal: info.ssi_signo.cast_signed(),
             // Only the kernel can use a positive code.
@@ -50,8 +58,8 @@ impl Signals {
         std::iter::from_fn(|| self.read_next()).collect()
     }
 
-    /// Handles signals while no job is running: suspends the process on a stop signal, and returns the first fatal
-    /// signal.
+    /// Handles signals while no job is running: suspends the process on a stop signal, and returns
+    /// the first fatal signal.
     pub fn take_fatal_signal(&mut self) -> Option<i32> {
         while let Some(arrived) = self.read_next() {
             match arrived.signal {
@@ -99,16 +107,21 @@ pub fn signal_name(signal: i32) -> String {
     }
 }
 
-/// The number of a signal: `text` is the number, or a name as [`signal_name`] gives it, with or without `SIG`, in any case.
+/// The number of a signal: `text` is the number, or a name as [`signal_name`] gives it, with or
+/// without `SIG`, in any case.
 pub fn signal_number(text: &str) -> Option<i32> {
     let name = text.to_ascii_uppercase();
     let name = name.strip_prefix("SIG").unwrap_or(&name);
     let number = match name.strip_prefix("RTMIN") {
         Some("") => libc::SIGRTMIN(),
         Some(offset) => libc::SIGRTMIN() + i32::from(offset.strip_prefix('+')?.parse::<u8>().ok()?),
-        None => name.parse().ok().or_else(|| Some(format!("SIG{name}").parse::<Signal>().ok()? as i32))?,
+        None => name
+            .parse()
+            .ok()
+            .or_else(|| Some(format!("SIG{name}").parse::<Signal>().ok()? as i32))?,
     };
-    let possible = (1..=libc::SIGRTMAX()).contains(&number) && !(32..libc::SIGRTMIN()).contains(&number);
+    let possible =
+        (1..=libc::SIGRTMAX()).contains(&number) && !(32..libc::SIGRTMIN()).contains(&number);
     possible.then_some(number)
 }
 
@@ -124,7 +137,9 @@ mod tests {
         for number in libc::SIGRTMIN()..=libc::SIGRTMAX() {
             assert_eq!(signal_number(&signal_name(number)), Some(number));
         }
-        for text in ["RTMIN+99", "RTMIN3", "RTMIN+-1", "", "SIG", "0", "-1", "65", "33", "TERMINATE"] {
+        for text in
+            ["RTMIN+99", "RTMIN3", "RTMIN+-1", "", "SIG", "0", "-1", "65", "33", "TERMINATE"]
+        {
             assert_eq!(signal_number(text), None, "{text}");
         }
         assert_eq!(signal_name(15), "SIGTERM");

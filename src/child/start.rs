@@ -29,7 +29,8 @@ pub struct PreparedJob {
 }
 
 impl PreparedJob {
-    /// Prepares to run `argv`. If `release_lock` is given, forks the guard, which calls `release_lock` if the wrapper is killed. Must be called while the process has one thread.
+    /// Prepares to run `argv`. If `release_lock` is given, forks the guard, which calls
+    /// `release_lock` if the wrapper is killed. Must be called while the process has one thread.
     pub fn new(
         shared: SharedState,
         argv: &'static [CString],
@@ -54,7 +55,8 @@ impl PreparedJob {
         })
     }
 
-    /// Reaps orphans during the wait for the lock, as a container's init must. Skips the guard and inherited children.
+    /// Reaps orphans during the wait for the lock, as a container's init must. Skips the guard and
+    /// inherited children.
     pub fn reap_orphans(&self) {
         let guard = self.guard.as_ref().map(|guard| guard.pid);
         for child in child_pids() {
@@ -64,9 +66,14 @@ impl PreparedJob {
         }
     }
 
-    /// Starts the job; the shared state must already hold a lease. `additions` are environment entries (`NAME=value`),
-    /// and the first must be unique to this run. `early` holds signals to forward to the job.
-    pub fn start(mut self, additions: &[CString], early: Vec<ReceivedSignal>) -> Result<Job, StartError> {
+    /// Starts the job; the shared state must already hold a lease. `additions` are environment
+    /// entries (`NAME=value`), and the first must be unique to this run. `early` holds signals to
+    /// forward to the job.
+    pub fn start(
+        mut self,
+        additions: &[CString],
+        early: Vec<ReceivedSignal>,
+    ) -> Result<Job, StartError> {
         let alarm = Alarm::new().map_err(to_start_error("cannot create a timer"))?;
         let plan = self.plan;
         let gets_others_orphans = !self.inherited_pids.is_empty() || getpid().as_raw() == 1;
@@ -82,7 +89,8 @@ impl PreparedJob {
             guard.channel.send(Order::StartJob);
             Parent::Guard(guard)
         } else {
-            let (channel, theirs) = message::channel().map_err(to_start_error("cannot create a socket"))?;
+            let (channel, theirs) =
+                message::channel().map_err(to_start_error("cannot create a socket"))?;
             let leader = plan.fork_job(&theirs).map_err(to_start_error("cannot fork"))?.as_raw();
             let shutdown = Box::new(Shutdown::new(plan, leader, other_children.clone()));
             Parent::Wrapper { shutdown, job: Some(channel) }
@@ -91,8 +99,8 @@ impl PreparedJob {
     }
 }
 
-/// If the job was never started, ends and reaps the guard. A guard that we left behind would become a child of init,
-/// and a container's init might never reap it.
+/// If the job was never started, ends and reaps the guard. A guard that we left behind would become
+/// a child of init, and a container's init might never reap it.
 impl Drop for PreparedJob {
     fn drop(&mut self) {
         if let Some(guard) = self.guard.take() {
@@ -102,7 +110,8 @@ impl Drop for PreparedJob {
     }
 }
 
-/// This process's children, of which the caller may have started some: `sh -c 'sleep 5 & exec redlock-run …'`.
+/// This process's children, of which the caller may have started some:
+/// `sh -c 'sleep 5 & exec redlock-run …'`.
 fn child_pids() -> Vec<i32> {
     let only_look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     if waitid(Id::All, only_look) == Err(Errno::ECHILD) {

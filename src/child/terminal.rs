@@ -1,4 +1,5 @@
-//! The terminal that the job shares with the caller: its modes, and who can stop and resume processes there.
+//! The terminal that the job shares with the caller: its modes, and who can stop and resume
+//! processes there.
 
 use super::process::Process;
 use nix::sys::termios::{SetArg, Termios, tcgetattr, tcgetsid, tcsetattr};
@@ -22,7 +23,8 @@ impl Terminal {
         Some(Self { device, modes })
     }
 
-    /// Duplicates the terminal's descriptor, because standard input is about to be replaced. Returns false if that fails.
+    /// Duplicates the terminal's descriptor, because standard input is about to be replaced.
+    /// Returns false if that fails.
     pub(super) fn duplicate_descriptor(&mut self) -> bool {
         self.device.as_fd().try_clone_to_owned().map(|own| self.device = Box::new(own)).is_ok()
     }
@@ -32,8 +34,9 @@ impl Terminal {
         tcgetattr(&self.device).is_err()
     }
 
-    /// Restores the terminal modes after the job was killed. Does nothing in the background, where another job may be
-    /// using the terminal. Does not wait for pending output, which ^S can delay for ever.
+    /// Restores the terminal modes after the job was killed. Does nothing in the background, where
+    /// another job may be using the terminal. Does not wait for pending output, which ^S can delay
+    /// for ever.
     pub(super) fn restore_modes(&self) {
         if let Some(modes) = &self.modes
             && tcgetpgrp(&self.device) == Ok(getpgrp())
@@ -43,12 +46,13 @@ impl Terminal {
     }
 }
 
-/// Whether the wrapper's `group` is orphaned, so that no shell could resume it: we have no ancestor in the same session
-/// but in another group. Unlike the kernel, we check only our own ancestors, not the parents of the group's other
-/// members.
+/// Whether the wrapper's `group` is orphaned, so that no shell could resume it: we have no ancestor
+/// in the same session but in another group. Unlike the kernel, we check only our own ancestors,
+/// not the parents of the group's other members.
 pub(super) fn group_is_orphaned(group: Pid) -> bool {
     let session = getsid(None);
-    // The group's leader started the session, so all ancestors are outside the session. Cron, ssh, systemd and CI start jobs that way.
+    // The group's leader started the session, so all ancestors are outside the session. Cron, ssh,
+    // systemd and CI start jobs that way.
     if session == Ok(group) {
         return true;
     }

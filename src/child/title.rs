@@ -1,4 +1,5 @@
-//! The command line that ps(1) shows. The guard replaces the command line that it inherits from the wrapper, so that `pgrep -f` and `pkill -f` find a run only once.
+//! The command line that ps(1) shows. The guard replaces the command line that it inherits from the
+//! wrapper, so that `pgrep -f` and `pkill -f` find a run only once.
 
 use std::ffi::{CStr, c_char};
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering::Relaxed};
@@ -15,8 +16,8 @@ pub unsafe fn record_argv(count: i32, arguments: *mut *mut c_char) {
     ARGV.store(arguments, Relaxed);
 }
 
-/// Overwrites the arguments with `title`, or with as much of it as fits. Only for the guard, which has one thread and
-/// reads no arguments.
+/// Overwrites the arguments with `title`, or with as much of it as fits. Only for the guard, which
+/// has one thread and reads no arguments.
 pub(super) fn overwrite(title: &CStr) {
     let arguments = ARGV.load(Relaxed);
     let mut title = title.to_bytes().iter().copied();
@@ -24,9 +25,13 @@ pub(super) fn overwrite(title: &CStr) {
         // SAFETY: the arguments of `main` are writable C strings, and the job's own are copies.
         let word = unsafe {
             let start = *arguments.add(index);
-            std::slice::from_raw_parts_mut(start.cast::<u8>(), CStr::from_ptr(start).count_bytes() + 1)
+            std::slice::from_raw_parts_mut(
+                start.cast::<u8>(),
+                CStr::from_ptr(start).count_bytes() + 1,
+            )
         };
-        // The words lie end to end. The last byte stays 0, or the kernel would show the environment as well.
+        // The words lie end to end. The last byte stays 0, or the kernel would show the environment
+        // as well.
         let room = word.len() - usize::from(index + 1 == ARGC.load(Relaxed));
         word[..room].fill_with(|| title.next().unwrap_or(0));
     }

@@ -1,9 +1,12 @@
-//! The job's processes, as `/proc` shows them, each held by a pidfd so that a signal cannot reach another process.
+//! The job's processes, as `/proc` shows them, each held by a pidfd so that a signal cannot reach
+//! another process.
 //!
-//! Scanning `/proc` takes 30 µs per process: 5 ms on a small host, 150 ms on a large one. So a single scan finds all
-//! descendants, and it runs *before* they have to be killed.
+//! Scanning `/proc` takes 30 µs per process: 5 ms on a small host, 150 ms on a large one. So a
+//! single scan finds all descendants, and it runs *before* they have to be killed.
 //!
-//! A pid may be reused right after the scan. So we open a pidfd and then read the process again. The process belongs to the job if its parent is the job's parent, or a live process of the job for which we hold a pidfd.
+//! A pid may be reused right after the scan. So we open a pidfd and then read the process again.
+//! The process belongs to the job if its parent is the job's parent, or a live process of the job
+//! for which we hold a pidfd.
 
 use super::process::{self, Process};
 use super::sys::{self, PidFd};
@@ -17,7 +20,8 @@ const SCAN_LEAD_TIME: Duration = Duration::from_millis(250);
 
 struct TreeMember {
     process: Process,
-    /// This is `None` if the system has no pidfds, or no more descriptors. Then only a direct child can be signalled.
+    /// This is `None` if the system has no pidfds, or no more descriptors. Then only a direct child
+    /// can be signalled.
     pidfd: Option<PidFd>,
 }
 
@@ -36,13 +40,15 @@ pub(super) enum SparedProcesses {
     None,
     /// The guards of runs inside the job, which have a lock to release when their own job is dead.
     Guards,
-    /// The guards of nested runs, and the processes to which the wrappers of those runs forward a signal. A second signal could abort their clean-up.
+    /// The guards of nested runs, and the processes to which the wrappers of those runs forward a
+    /// signal. A second signal could abort their clean-up.
     NestedJobs,
 }
 
 impl ProcessTree {
-    /// Finds the children of `parent` that are not among the `other_children`, and all their descendants. `parent` is this process
-    /// or an unreaped child of it. Reaps zombies among this process's children, except `leader`.
+    /// Finds the children of `parent` that are not among the `other_children`, and all their
+    /// descendants. `parent` is this process or an unreaped child of it. Reaps zombies among this
+    /// process's children, except `leader`.
     pub(super) fn find(parent: i32, leader: i32, other_children: &OtherChildren) -> Self {
         Self::find_before(BootTime::NEVER, parent, leader, other_children).unwrap_or_default()
     }
@@ -87,7 +93,8 @@ impl ProcessTree {
         let Some(process) = Process::read(found.pid) else { return };
         let has_parent = parent.is_some_and(|parent| {
             let parent = &self.members[parent];
-            process.parent == parent.process.pid && parent.pidfd.as_ref().is_some_and(PidFd::is_alive)
+            process.parent == parent.process.pid
+                && parent.pidfd.as_ref().is_some_and(PidFd::is_alive)
         });
         // The job's orphans become children of `self.parent`.
         if has_parent || process.parent == self.parent {
@@ -95,19 +102,29 @@ impl ProcessTree {
         }
     }
 
-    /// Whether a process other than `leader` may remain. One that has just exited counts, since the scan may have missed
-    /// its children.
+    /// Whether a process other than `leader` may remain. One that has just exited counts, since the
+    /// scan may have missed its children.
     pub(super) fn may_have_processes_besides(&self, leader: i32) -> bool {
         self.has_reaped_zombie || self.count_living_except(leader) > 0
     }
 
     pub(super) fn count_living_except(&self, leader: i32) -> usize {
-        self.members.iter().filter(|member| !member.process.is_dead && member.process.pid != leader).count()
+        self.members
+            .iter()
+            .filter(|member| !member.process.is_dead && member.process.pid != leader)
+            .count()
     }
 
-    /// Sends `signal` to all processes, except those that `spare` names and the members of `except_group`, which has already got the signal.
-    pub(super) fn send_signal(&self, signal: i32, except_group: Option<i32>, spare: SparedProcesses) {
-        let leaders = if spare == SparedProcesses::NestedJobs { self.nested_leaders() } else { Vec::new() };
+    /// Sends `signal` to all processes, except those that `spare` names and the members of
+    /// `except_group`, which has already got the signal.
+    pub(super) fn send_signal(
+        &self,
+        signal: i32,
+        except_group: Option<i32>,
+        spare: SparedProcesses,
+    ) {
+        let leaders =
+            if spare == SparedProcesses::NestedJobs { self.nested_leaders() } else { Vec::new() };
         for TreeMember { process, pidfd } in &self.members {
             let is_passed_on = leaders.contains(&process.pid) || leaders.contains(&process.group);
             if Some(process.group) == except_group
@@ -126,18 +143,22 @@ impl ProcessTree {
         }
     }
 
-    /// Returns the living leaders of the jobs of nested runs. Each leader is its guard's oldest child; the guard's other children are orphans.
+    /// Returns the living leaders of the jobs of nested runs. Each leader is its guard's oldest
+    /// child; the guard's other children are orphans.
     fn nested_leaders(&self) -> Vec<i32> {
         let all = || self.members.iter().map(|member| &member.process);
         let leader = |guard: &Process| {
-            all().filter(|child| child.parent == guard.pid).min_by_key(|child| (child.start_ticks, child.pid))
+            all()
+                .filter(|child| child.parent == guard.pid)
+                .min_by_key(|child| (child.start_ticks, child.pid))
         };
         let leaders = all().filter(|process| process.is_guard).filter_map(leader);
         leaders.filter(|leader| !leader.is_dead).map(|leader| leader.pid).collect()
     }
 }
 
-/// The job's processes, scanned shortly before they have to be killed. Later scans find any that were forked since.
+/// The job's processes, scanned shortly before they have to be killed. Later scans find any that
+/// were forked since.
 #[derive(Default)]
 pub(super) struct TreeSnapshot {
     deadline: Option<BootTime>,
@@ -145,8 +166,8 @@ pub(super) struct TreeSnapshot {
 }
 
 impl TreeSnapshot {
-    /// Takes the snapshot if `deadline` is near. Gives up at `deadline`, so as not to delay the KILL. Returns when to
-    /// call it again.
+    /// Takes the snapshot if `deadline` is near. Gives up at `deadline`, so as not to delay the
+    /// KILL. Returns when to call it again.
     pub(super) fn scan_if_due(
         &mut self,
         deadline: BootTime,
@@ -178,15 +199,16 @@ impl TreeSnapshot {
 pub(super) struct OtherChildren {
     /// Children that this process had before the job. We never touch them.
     pub(super) inherited_pids: Vec<i32>,
-    /// An environment entry that identifies the job's processes. Set only if unrelated orphans can be reparented to us:
-    /// when we inherited children, or are a container's init.
+    /// An environment entry that identifies the job's processes. Set only if unrelated orphans can
+    /// be reparented to us: when we inherited children, or are a container's init.
     pub(super) marker: Option<CString>,
 }
 
 impl OtherChildren {
     /// Whether `process`, a child of this one, belongs to the job of `leader`.
     pub(super) fn belongs_to_job(&self, process: &Process, leader: i32) -> bool {
-        let has_marker = |marker: &CString| process::has_environment(process.pid, marker.as_bytes());
+        let has_marker =
+            |marker: &CString| process::has_environment(process.pid, marker.as_bytes());
         process.pid == leader
             || !self.inherited_pids.contains(&process.pid)
                 && (process.group == leader || self.marker.as_ref().is_none_or(has_marker))

@@ -1,4 +1,5 @@
-//! Guesses what an unknown option may have meant. It is better to make no guess than a far-fetched one.
+//! Guesses what an unknown option may have meant. It is better to make no guess than a far-fetched
+//! one.
 
 use super::is_subcommand;
 use clap::Command;
@@ -13,17 +14,21 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
         .first()
         .filter(|word| is_subcommand(word))
         .and_then(|subcommand| all.find_subcommand(subcommand));
-    let value = words.iter().skip_while(|word| *word != option).nth(1).and_then(|word| word.to_str());
+    let value =
+        words.iter().skip_while(|word| *word != option).nth(1).and_then(|word| word.to_str());
     let is_attached = words.iter().all(|word| word != option);
     let known = match (option, value.filter(|value| !value.starts_with('-'))) {
         // The options of redis-cli and of other Redis tools.
-        ("--host" | "--port" | "--socket" | "--redis" | "--redis-url" | "--server" | "--uri", _) => {
-            Some(USE_URL_HINT)
-        }
+        (
+            "--host" | "--port" | "--socket" | "--redis" | "--redis-url" | "--server" | "--uri",
+            _,
+        ) => Some(USE_URL_HINT),
         ("-p", Some(port)) if port.parse::<u16>().is_ok() => Some(USE_URL_HINT),
         ("-s", Some(path)) if path.contains('/') => Some("did you mean --url PATH?"),
         ("--pass" | "--password" | "--askpass", _) => Some("did you mean --password-file FILE?"),
-        ("-a", value) if value.is_some() || is_attached => Some("did you mean --password-file FILE?"),
+        ("-a", value) if value.is_some() || is_attached => {
+            Some("did you mean --password-file FILE?")
+        }
         // The options of flock(1).
         ("-o" | "--close", _) if subcommand.is_none() => {
             Some("leave it out: processes that outlive the command never keep the lock")
@@ -32,14 +37,16 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
             Some("leave it out: redlock-run must stay, to renew the lock")
         }
         ("--tls" | "--ssl", _) => Some("did you mean --url rediss://HOST:PORT?"),
-        ("--limit" | "--max-time" | "--max-runtime" | "--run-timeout", _) if subcommand.is_none() => {
+        ("--limit" | "--max-time" | "--max-runtime" | "--run-timeout", _)
+            if subcommand.is_none() =>
+        {
             Some("to limit how long the command runs: --time-limit 2h")
         }
         // The options of schedulers, other lock tools and client libraries.
         ("--db" | "--database", _) => Some("did you mean --url redis://HOST:PORT/DATABASE?"),
-        ("--insecure", _) => {
-            Some("verification cannot be turned off: pass the server's certificate with --cacert FILE")
-        }
+        ("--insecure", _) => Some(
+            "verification cannot be turned off: pass the server's certificate with --cacert FILE",
+        ),
         _ if subcommand.is_none() => hint_for_foreign_run_option(option),
         _ => None,
     };
@@ -64,7 +71,9 @@ fn hint_for_foreign_run_option(option: &str) -> Option<&'static str> {
         "--every" | "--interval" | "--period" => "did you mean --schedule, or --once-per TIME?",
         "--jitter" | "--random-delay" => "did you mean --splay TIME?",
         "--tz" | "--timezone" => "did you mean --schedule 'CRON_TZ=ZONE 0 3 * * *'?",
-        "--concurrency" | "--max-concurrent" | "--parallel" | "--semaphore" => "did you mean --slots N?",
+        "--concurrency" | "--max-concurrent" | "--parallel" | "--semaphore" => {
+            "did you mean --slots N?"
+        }
         "--lease" | "--expire" | "--expiry" => "did you mean --ttl TIME?",
         "--name" | "--resource" => "did you mean --key KEY?",
         "--no-wait" | "--nowait" | "--try" => "did you mean --nonblock?",
@@ -72,21 +81,31 @@ fn hint_for_foreign_run_option(option: &str) -> Option<&'static str> {
     })
 }
 
-/// Suggests the option of `command` that begins with `name`, or differs from it by one typing error for every four letters.
+/// Suggests the option of `command` that begins with `name`, or differs from it by one typing error
+/// for every four letters.
 fn spelling_hint(name: &str, command: &Command) -> Option<String> {
     let edit_distance = |long: &str| strsim::damerau_levenshtein(name, long);
     let is_near = |long: &&str| {
-        name.len() > 2 && long.starts_with(name) || edit_distance(long) <= (name.len() / 4).clamp(1, 2)
+        name.len() > 2 && long.starts_with(name)
+            || edit_distance(long) <= (name.len() / 4).clamp(1, 2)
     };
     let longs = command.get_arguments().filter_map(clap::Arg::get_long).chain(["help"]);
-    longs.filter(is_near).min_by_key(|long| edit_distance(long)).map(|long| format!("did you mean --{long}?"))
+    longs
+        .filter(is_near)
+        .min_by_key(|long| edit_distance(long))
+        .map(|long| format!("did you mean --{long}?"))
 }
 
 /// Returns a hint that says where the option `name` belongs: to a run, or to another subcommand.
-fn hint_for_misplaced_option(name: &str, subcommand: Option<&Command>, all: &Command) -> Option<String> {
+fn hint_for_misplaced_option(
+    name: &str,
+    subcommand: Option<&Command>,
+    all: &Command,
+) -> Option<String> {
     let has_option =
         |command: &&Command| command.get_arguments().any(|option| option.get_long() == Some(name));
-    let owner = if has_option(&all) { "a run" } else { all.get_subcommands().find(has_option)?.get_name() };
+    let owner =
+        if has_option(&all) { "a run" } else { all.get_subcommands().find(has_option)?.get_name() };
     Some(format!(
         "--{name} is an option of {owner}, not of {}",
         subcommand.map_or("a run", Command::get_name)

@@ -1,16 +1,18 @@
-//! A fast path for common command lines. clap first builds every option and its help, which takes a fifteenth of a short run.
+//! A fast path for common command lines. clap first builds every option and its help, which takes a
+//! fifteenth of a short run.
 
 use super::args::RunArgs;
 use std::ffi::OsString;
 
-/// Parses `OPTION VALUE … -- COMMAND …` if it has a key and only the most common options. Otherwise returns `None`,
-/// leaving the parsing and all error messages to clap.
+/// Parses `OPTION VALUE … -- COMMAND …` if it has a key and only the most common options. Otherwise
+/// returns `None`, leaving the parsing and all error messages to clap.
 pub fn parse_common_run(words: &[OsString]) -> Option<RunArgs> {
     let mut run = RunArgs::default();
     let mut words = words.iter();
     loop {
         let option = words.next()?.to_str()?;
-        let mut value = || words.next().filter(|value| !value.as_encoded_bytes().starts_with(b"-")).cloned();
+        let mut value =
+            || words.next().filter(|value| !value.as_encoded_bytes().starts_with(b"-")).cloned();
         match option {
             "-k" | "--key" if run.key.is_none() => run.key = Some(value()?),
             "-t" | "--ttl" if run.ttl.is_none() => run.ttl = Some(value()?),
@@ -24,7 +26,9 @@ pub fn parse_common_run(words: &[OsString]) -> Option<RunArgs> {
             "-n" | "--nonblock" if !run.nonblock => run.nonblock = true,
             "-q" | "--quiet" if !run.output.quiet => run.output.quiet = true,
             "--no-guard" if !run.no_guard => run.no_guard = true,
-            "--" if run.key.is_some() => return Some(RunArgs { command: words.cloned().collect(), ..run }),
+            "--" if run.key.is_some() => {
+                return Some(RunArgs { command: words.cloned().collect(), ..run });
+            }
             _ => return None,
         }
     }

@@ -46,7 +46,9 @@ pub fn subcommand_texts() -> Vec<SubcommandText> {
                 .filter(|text| text.group.is_none())
                 .collect(),
             examples: examples.lines().skip(1).map(|line| line.trim_start().to_owned()).collect(),
-            exit_codes: codes.map(|(code, meaning)| (code.into(), meaning.trim_start().into())).collect(),
+            exit_codes: codes
+                .map(|(code, meaning)| (code.into(), meaning.trim_start().into()))
+                .collect(),
         }
     });
     texts.collect()
@@ -60,6 +62,10 @@ fn argument_text(argument: &Arg) -> ArgumentText {
         group: argument.get_help_heading().map(str::to_owned),
         names: short.into_iter().chain(long.iter().map(|name| format!("--{name}"))).collect(),
         value: value.filter(|_| argument.get_action().takes_values()).map(ToString::to_string),
-        help: argument.get_long_help().or_else(|| argument.get_help()).unwrap_or_default().to_string(),
+        help: argument
+            .get_long_help()
+            .or_else(|| argument.get_help())
+            .unwrap_or_default()
+            .to_string(),
     }
 }

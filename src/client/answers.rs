@@ -5,7 +5,8 @@ use super::fault::Fault;
 use crate::quorum::Quorum;
 use std::ops::{Deref, DerefMut};
 
-/// The answer or fault of one node. It is `None` if the node was not asked, or has not answered yet.
+/// The answer or fault of one node. It is `None` if the node was not asked, or has not answered
+/// yet.
 type NodeAnswer<T> = Option<Result<Answer<T>, Fault>>;
 
 /// One entry for each node, at the node's index.
@@ -33,7 +34,8 @@ impl<T> Answers<T> {
 
     /// Whether a majority of the nodes has given a reply or a fault that `counts` accepts.
     pub fn has_majority(&self, counts: impl Fn(Result<&T, &Fault>) -> bool) -> bool {
-        let answers = self.iter().flatten().map(|answer| answer.as_ref().map(|answer| &answer.reply));
+        let answers =
+            self.iter().flatten().map(|answer| answer.as_ref().map(|answer| &answer.reply));
         self.quorum().is_reached_by(answers.filter(|answer| counts(*answer)).count())
     }
 
@@ -89,7 +91,8 @@ mod tests {
     use crate::client::{Denied, FaultKind};
     use crate::clock::BootTime;
 
-    /// A character for each node: `y` and `n` are replies, `d` is a refusal, `t` a timeout, and `.` no answer yet.
+    /// A character for each node: `y` and `n` are replies, `d` is a refusal, `t` a timeout, and `.`
+    /// no answer yet.
     fn answers(nodes: &str) -> Answers<bool> {
         let answer = |node| match node {
             '.' => None,

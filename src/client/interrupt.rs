@@ -5,8 +5,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-/// What can end a wait before its deadline. The wait watches [`Interrupt::fd`], and when that is readable it asks
-/// [`Interrupt::interrupted`].
+/// What can end a wait before its deadline. The wait watches [`Interrupt::fd`], and when that is
+/// readable it asks [`Interrupt::interrupted`].
 pub trait Interrupt {
     /// Returns the descriptor to watch, or `None` if nothing interrupts the wait.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
@@ -23,7 +23,8 @@ impl<T: AsFd> Interrupt for T {
     }
 }
 
-/// An [`Interrupt`] that never interrupts. It is meant for clean-up, which has a short deadline anyway.
+/// An [`Interrupt`] that never interrupts. It is meant for clean-up, which has a short deadline
+/// anyway.
 pub struct NoInterrupt;
 
 impl Interrupt for NoInterrupt {
@@ -67,7 +68,8 @@ pub(super) fn poll_once(
 ) -> Result<bool, Interrupted> {
     let left = until.after(BootTime::now());
     // Round the timeout up, or the last millisecond would be spent in a busy loop.
-    let timeout = PollTimeout::try_from(left + Duration::from_micros(999)).unwrap_or(PollTimeout::MAX);
+    let timeout =
+        PollTimeout::try_from(left + Duration::from_micros(999)).unwrap_or(PollTimeout::MAX);
     let mut all: Vec<_> = fds.iter().map(|(fd, events)| PollFd::new(*fd, *events)).collect();
     all.extend(interrupt.fd().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
     let _ = poll(&mut all, timeout);

@@ -1,4 +1,5 @@
-//! Which master of a cluster has which hash slots, and whether a pass over all keys can have missed some that moved.
+//! Which master of a cluster has which hash slots, and whether a pass over all keys can have missed
+//! some that moved.
 
 use super::address::Endpoint;
 use super::bulk::Server;
@@ -13,8 +14,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 const HASH_SLOTS: usize = 16384;
 
-const PREFERRED_HOSTS: ServerQuestion<HashMap<String, String>> =
-    ServerQuestion { command: &["cluster"], words: &["SHARDS"], read: |reply| Ok(preferred_hosts(reply)) };
+const PREFERRED_HOSTS: ServerQuestion<HashMap<String, String>> = ServerQuestion {
+    command: &["cluster"],
+    words: &["SHARDS"],
+    read: |reply| Ok(preferred_hosts(reply)),
+};
 
 /// The masters that may have keys, as they describe themselves at one moment.
 pub struct Layout {
@@ -24,7 +28,8 @@ pub struct Layout {
     owners: Vec<Option<usize>>,
 }
 
-/// The hash slots that moved or were open during a pass, each with the ids of the masters that it was seen on.
+/// The hash slots that moved or were open during a pass, each with the ids of the masters that it
+/// was seen on.
 #[derive(Debug)]
 pub struct Moves {
     hash_slots: BTreeMap<usize, Vec<String>>,
@@ -33,11 +38,20 @@ pub struct Moves {
 }
 
 impl Layout {
-    /// Returns the layout of the node at `index`, or `None` if that node is a single server. Each master is asked, because the other servers learn late of a hash slot that has moved, and never of a hash slot that is open.
-    pub fn of(nodes: &mut Nodes, index: usize, interrupt: &mut dyn Interrupt) -> Result<Option<Self>, Fault> {
-        let Some(cluster) = cluster_of(nodes, index, BootTime::NEVER, interrupt)? else { return Ok(None) };
+    /// Returns the layout of the node at `index`, or `None` if that node is a single server. Each
+    /// master is asked, because the other servers learn late of a hash slot that has moved, and
+    /// never of a hash slot that is open.
+    pub fn of(
+        nodes: &mut Nodes,
+        index: usize,
+        interrupt: &mut dyn Interrupt,
+    ) -> Result<Option<Self>, Fault> {
+        let Some(cluster) = cluster_of(nodes, index, BootTime::NEVER, interrupt)? else {
+            return Ok(None);
+        };
         // Redis 6 lacks the command, and earlier releases did not need the permission.
-        let hosts = nodes.ask_one(index, PREFERRED_HOSTS, BootTime::NEVER, interrupt)?.unwrap_or_default();
+        let hosts =
+            nodes.ask_one(index, PREFERRED_HOSTS, BootTime::NEVER, interrupt)?.unwrap_or_default();
         let mut by_name = false;
         loop {
             let locate = |nodes: &Nodes, member: &ClusterMember| {
@@ -50,12 +64,18 @@ impl Layout {
                     other => other,
                 }
             };
-            let question =
-                |master| (Server { node: index, master: Some(locate(nodes, master)) }, CLUSTER_NODES);
+            let question = |master| {
+                (Server { node: index, master: Some(locate(nodes, master)) }, CLUSTER_NODES)
+            };
             let questions: Vec<_> = cluster.masters_with_slots().map(question).collect();
             let answers = nodes.ask_servers(&questions, BootTime::NEVER, interrupt)?;
-            let may_prefer_names = hosts.is_empty() && cluster.0.iter().any(|member| member.name.is_some());
-            match answers.into_iter().map(|answer| Ok(answer?.reply)).collect::<Result<Vec<_>, Fault>>() {
+            let may_prefer_names =
+                hosts.is_empty() && cluster.0.iter().any(|member| member.name.is_some());
+            match answers
+                .into_iter()
+                .map(|answer| Ok(answer?.reply))
+                .collect::<Result<Vec<_>, Fault>>()
+            {
                 Ok(views) => {
                     let mut layout = Self::from_views(&views);
                     for master in &mut layout.masters {
@@ -88,7 +108,8 @@ impl Layout {
             .map(|migration| &migration.new_master_id)
             .collect();
         let has_keys = |member: &&ClusterMember| {
-            member.has_flag("master") && !member.hash_slots.is_empty() || importing.contains(&member.id)
+            member.has_flag("master") && !member.hash_slots.is_empty()
+                || importing.contains(&member.id)
         };
         let mut masters: Vec<_> = newest.values().copied().filter(has_keys).cloned().collect();
         masters.sort_by_key(|master| master.epoch);
@@ -106,13 +127,17 @@ impl Layout {
         self.masters.iter().map(|master| &master.endpoint)
     }
 
-    /// Returns the id of the master that has this hash slot, and then the id of the master to which the slot is migrating.
+    /// Returns the id of the master that has this hash slot, and then the id of the master to which
+    /// the slot is migrating.
     fn master_ids_for(&self, hash_slot: usize) -> impl Iterator<Item = &String> {
         let owner = self.owners[hash_slot].map(|at| &self.masters[at]);
         let migration = owner.and_then(|owner| {
             owner.migrating.iter().find(|migration| usize::from(migration.hash_slot) == hash_slot)
         });
-        owner.map(|owner| &owner.id).into_iter().chain(migration.map(|migration| &migration.new_master_id))
+        owner
+            .map(|owner| &owner.id)
+            .into_iter()
+            .chain(migration.map(|migration| &migration.new_master_id))
     }
 
     /// What has moved between this layout and a `later` one.
@@ -137,10 +162,13 @@ impl Layout {
 impl Moves {
     /// Whether the pass with these moves, together with the `previous` pass, has seen every key.
     ///
-    /// A pass can miss only a key that moves during it. A key that makes one move cannot do so during both passes, so two
-    /// passes are enough even in the middle of a long resharding, unless a hash slot makes two different moves.
+    /// A pass can miss only a key that moves during it. A key that makes one move cannot do so
+    /// during both passes, so two passes are enough even in the middle of a long resharding, unless
+    /// a hash slot makes two different moves.
     pub fn all_keys_were_seen(&self, previous: Option<&Self>) -> bool {
-        let Some(previous) = previous else { return self.hash_slots.is_empty() && !self.has_new_epoch };
+        let Some(previous) = previous else {
+            return self.hash_slots.is_empty() && !self.has_new_epoch;
+        };
         let is_one_move = |(hash_slot, master_ids)| {
             previous.hash_slots.get(hash_slot).is_none_or(|before| before == master_ids)
         };

@@ -1,4 +1,5 @@
-//! The lines of the debug log about requests. They name commands, scripts and kinds of replies, but show no argument and no value, because arguments and values contain tokens and passwords.
+//! The lines of the debug log about requests. They name commands, scripts and kinds of replies, but
+//! show no argument and no value, because arguments and values contain tokens and passwords.
 
 use super::connection::RawAnswer;
 use super::error_reply::fault_of;
@@ -23,7 +24,8 @@ struct LoggedRequest {
 }
 
 impl RequestLog {
-    /// Logs a request. `command` is the first of `count` commands that go to `node` in one round trip.
+    /// Logs a request. `command` is the first of `count` commands that go to `node` in one round
+    /// trip.
     pub(super) fn log_request(&mut self, node: &dyn Display, command: &Cmd, count: usize) {
         if !log_enabled!(Level::Debug) {
             return;
@@ -54,7 +56,8 @@ fn millis_since(since: BootTime) -> u64 {
     millis(BootTime::now().after(since))
 }
 
-/// The name of the command, or that of its script, which `build.rs` has put into a comment at the script's end.
+/// The name of the command, or that of its script, which `build.rs` has put into a comment at the
+/// script's end.
 fn command_name(command: &Cmd) -> String {
     let mut words = command.args_iter().map(|argument| match argument {
         Arg::Simple(word) => String::from_utf8_lossy(word),

@@ -1,5 +1,5 @@
-//! Warns of `&>` in code for dash. Bash redirects the output there, but dash reads `&` and starts the job in the
-//! background, where it runs without the lock.
+//! Warns of `&>` in code for dash. Bash redirects the output there, but dash reads `&` and starts
+//! the job in the background, where it runs without the lock.
 
 use super::command::{base_name, look_up};
 use crate::escape::escape;
@@ -7,7 +7,8 @@ use crate::exit_status::{UserError, usage};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
-/// Returns a warning if `command` gives dash code that contains `&>`. `program` is the base name of the command's first word, or of the program that this word launches.
+/// Returns a warning if `command` gives dash code that contains `&>`. `program` is the base name of
+/// the command's first word, or of the program that this word launches.
 pub(super) fn background_job_warning(command: &[OsString], program: &str) -> Option<UserError> {
     let mut words = command.iter().skip_while(|word| base_name(word) != program);
     let shell = words.next()?;
@@ -36,8 +37,9 @@ fn shell_code_argument<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Opt
     }
 }
 
-/// Whether `code` surely has the operator `&>`. A false warning would have cron send a mail for every run, so the search
-/// ends at a here-document, and at a substitution whose end is not obvious.
+/// Whether `code` surely has the operator `&>`. A false warning would have cron send a mail for
+/// every run, so the search ends at a here-document, and at a substitution whose end is not
+/// obvious.
 fn has_bash_redirection(code: &[u8]) -> bool {
     let mut rest = code;
     let mut quote = None;
@@ -67,7 +69,8 @@ fn has_bash_redirection(code: &[u8]) -> bool {
     false
 }
 
-/// The length of `code` up to and including `end`, unless something in between could give `end` another meaning.
+/// The length of `code` up to and including `end`, unless something in between could give `end`
+/// another meaning.
 fn length_of_plain_substitution(end: u8, code: &[u8]) -> Option<usize> {
     let inside = &code[..code.iter().position(|byte| *byte == end)?];
     let is_plain = !inside.iter().any(|byte| b"'\"`\\({#<".contains(byte))

@@ -1,5 +1,5 @@
-//! A cache of the settings, password and certificate files. It can be refreshed, because credentials may expire within
-//! minutes while a run lasts for hours.
+//! A cache of the settings, password and certificate files. It can be refreshed, because
+//! credentials may expire within minutes while a run lasts for hours.
 
 use super::values::decode_to_utf8;
 use std::collections::BTreeMap;
@@ -38,13 +38,15 @@ struct FileVersion {
 }
 
 impl FileCache {
-    /// Returns the contents in UTF-8, without a byte order mark. They are cached until [`Self::refresh`].
+    /// Returns the contents in UTF-8, without a byte order mark. They are cached until
+    /// [`Self::refresh`].
     pub(super) fn read(&mut self, name: &Path) -> Result<&[u8]> {
         if !self.0.contains_key(name) {
             let mut file = absolute(name)?;
             let opened = File::open(&file)?;
             let (version, text) = read_with_version(&opened)?;
-            // A run lets go of the descriptors that it has inherited, so it needs one of its own to read this file again.
+            // A run lets go of the descriptors that it has inherited, so it needs one of its own to
+            // read this file again.
             if version.is_some() && DESCRIPTOR_PATHS.iter().any(|place| file.starts_with(place)) {
                 file = format!("/proc/self/fd/{}", opened.into_raw_fd()).into();
             }
@@ -53,12 +55,14 @@ impl FileCache {
         Ok(&self.0[name].text)
     }
 
-    /// Rereads modified files and returns whether any contents changed. An unreadable file keeps its cached contents.
+    /// Rereads modified files and returns whether any contents changed. An unreadable file keeps
+    /// its cached contents.
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
         for cached in self.0.values_mut().filter(|cached| cached.version.is_some()) {
             // Non-blocking, in case the file was replaced by a pipe.
-            let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&cached.file);
+            let file =
+                OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&cached.file);
             let Ok(file) = file else { continue };
             let version = file.metadata().ok().and_then(|metadata| file_version(&metadata));
             if version.is_some()

@@ -1,4 +1,5 @@
-//! Finds what an interpreter runs: `sh a.sh` and `sh b.sh` are two programs, not one with two arguments.
+//! Finds what an interpreter runs: `sh a.sh` and `sh b.sh` are two programs, not one with two
+//! arguments.
 
 use super::command::base_name;
 use std::ffi::{OsStr, OsString};
@@ -9,9 +10,12 @@ const OTHER_INTERPRETERS: [&str; 9] =
     ["Rscript", "java", "lua", "node", "perl", "php", "pwsh", "python", "ruby"];
 
 /// Options of these interpreters whose value is a word of its own, and no script.
-const OPTIONS_WITH_VALUE: [&str; 9] = ["-o", "-O", "-W", "-X", "-d", "-I", "-r", "-cp", "-classpath"];
+const OPTIONS_WITH_VALUE: [&str; 9] =
+    ["-o", "-O", "-W", "-X", "-d", "-I", "-r", "-cp", "-classpath"];
 
-/// Returns the script, module or archive that an interpreter runs, or the first word of a shell's `-c`. `program` is the command's first word, or the program that this word launches. Returns `None` if `program` is no interpreter, or if it is given code that has no name.
+/// Returns the script, module or archive that an interpreter runs, or the first word of a shell's
+/// `-c`. `program` is the command's first word, or the program that this word launches. Returns
+/// `None` if `program` is no interpreter, or if it is given code that has no name.
 pub(super) fn interpreted_script<'a>(command: &'a [OsString], program: &str) -> Option<&'a OsStr> {
     let name = program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     let is_shell = SHELLS.contains(&name);

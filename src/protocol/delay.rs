@@ -21,7 +21,8 @@ pub struct StoreDelay<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DelayOutcome {
     Stored,
-    /// No delay is needed: the lock is held, perhaps by another waiter's lock delay, or no data is missing any more.
+    /// No delay is needed: the lock is held, perhaps by another waiter's lock delay, or no data is
+    /// missing any more.
     NotNeeded,
     /// The records show that the forgotten holder has finished.
     HolderHasEnded,

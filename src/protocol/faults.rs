@@ -16,14 +16,17 @@ pub fn incompatible_server_fault(step: &str) -> Fault {
 pub(super) fn not_a_lock(key: &Key, kind: &str) -> Fault {
     let article = if kind.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
     let text = format!("{key} holds {article} {}, not a lock", escape(kind.as_bytes()));
-    Fault::new(FaultKind::NotALock, text).with_hint("another application uses this key; choose another --key")
+    Fault::new(FaultKind::NotALock, text)
+        .with_hint("another application uses this key; choose another --key")
 }
 
 /// Builds the fault for a side key whose value redlock-run has not written.
 pub(super) fn foreign_side_key(name: &[u8], side_key: SideKey) -> Fault {
     let name = quote(name);
     let (what, hint) = match side_key {
-        SideKey::Fence => ("the counter of fencing tokens", ", or turn fencing tokens off with --no-trace"),
+        SideKey::Fence => {
+            ("the counter of fencing tokens", ", or turn fencing tokens off with --no-trace")
+        }
         SideKey::Newest => ("the record of the newest run of --newest", ""),
         _ => ("the record of the last run of --once-per", ""),
     };

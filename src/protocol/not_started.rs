@@ -9,7 +9,8 @@ use crate::schedule::ScheduledTick;
 use crate::stored::Record;
 use redis::{Cmd, Value};
 
-/// Stores the record if the lock is free and the tick is open. The script replaces the record's fencing token.
+/// Stores the record if the lock is free and the tick is open. The script replaces the record's
+/// fencing token.
 pub struct RecordNotStarted<'a> {
     pub key: &'a Key,
     pub tick: ScheduledTick,

@@ -31,7 +31,8 @@ pub enum Turn {
 /// What becomes of our entry if the node grants the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnGrant {
-    /// The entry stays until a [`Leave`] follows, because other nodes may refuse, replicas may not confirm, or the next waiter has to be woken.
+    /// The entry stays until a [`Leave`] follows, because other nodes may refuse, replicas may not
+    /// confirm, or the next waiter has to be woken.
     Stay,
     Leave,
 }
@@ -70,7 +71,8 @@ pub struct Place {
 /// An attempt's position in the wait queue. The variants are ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// For an attempt without a ticket, nobody waits. For an attempt with a ticket, the wait queue cannot be used.
+    /// For an attempt without a ticket, nobody waits. For an attempt with a ticket, the wait queue
+    /// cannot be used.
     NoQueue,
     /// The position in the wait queue, counted from 1.
     At(usize),
@@ -79,24 +81,31 @@ pub enum Rank {
 }
 
 impl Place {
-    pub const NO_QUEUE: Self =
-        Self { rank: Rank::NoQueue, reserved: 0, offer_ends_in: None, to_wake: Vec::new(), now: None };
+    pub const NO_QUEUE: Self = Self {
+        rank: Rank::NoQueue,
+        reserved: 0,
+        offer_ends_in: None,
+        to_wake: Vec::new(),
+        now: None,
+    };
 
     pub(super) fn read(reply: &Value, micros: i64) -> Result<Self, Fault> {
-        let place = Self { now: u64::try_from(micros).ok().filter(|now| *now > 0), ..Self::NO_QUEUE };
+        let place =
+            Self { now: u64::try_from(micros).ok().filter(|now| *now > 0), ..Self::NO_QUEUE };
         let count = |number: &i64| usize::try_from(*number).map_err(|_| Fault::unexpected());
         match split_first_word(reply)? {
             (b"no queue", []) => Ok(place),
             (b"outside", []) => Ok(Self { rank: Rank::Outside, ..place }),
-            (b"at", [Value::Int(rank), Value::Int(reserved), Value::Int(offer), Value::Array(tickets)]) => {
-                Ok(Self {
-                    rank: Rank::At(count(rank)?),
-                    reserved: count(reserved)?,
-                    offer_ends_in: (*offer > 0).then(|| Duration::from_millis(offer.unsigned_abs())),
-                    to_wake: tickets.iter().filter_map(parse_ticket).collect(),
-                    ..place
-                })
-            }
+            (
+                b"at",
+                [Value::Int(rank), Value::Int(reserved), Value::Int(offer), Value::Array(tickets)],
+            ) => Ok(Self {
+                rank: Rank::At(count(rank)?),
+                reserved: count(reserved)?,
+                offer_ends_in: (*offer > 0).then(|| Duration::from_millis(offer.unsigned_abs())),
+                to_wake: tickets.iter().filter_map(parse_ticket).collect(),
+                ..place
+            }),
             _ => Err(Fault::unexpected()),
         }
     }
@@ -111,7 +120,8 @@ pub(super) fn parse_ticket(value: &Value) -> Option<Ticket> {
     Ticket::parse(&reply_text(value).ok()?)
 }
 
-/// Leaves the wait queue, and passes on a wake-up that we may have consumed. The reply is the waiter to wake, if any.
+/// Leaves the wait queue, and passes on a wake-up that we may have consumed. The reply is the
+/// waiter to wake, if any.
 pub struct Leave<'a> {
     pub key: &'a Key,
     pub ticket: Option<Ticket>,
@@ -144,7 +154,11 @@ pub enum WakeupChecker {
 }
 
 /// Wakes the waiters with these tickets.
-pub fn wake_waiters<'a>(key: &'a Key, tickets: &'a [Ticket], checker: WakeupChecker) -> YesNoRequest<'a> {
+pub fn wake_waiters<'a>(
+    key: &'a Key,
+    tickets: &'a [Ticket],
+    checker: WakeupChecker,
+) -> YesNoRequest<'a> {
     YesNoRequest::new(key, move |names| {
         WAKE_WAITERS.eval_with_keys(
             key,

@@ -1,5 +1,5 @@
-//! A start of `--schedule` whose command is missing or not executable. Without a record of it, monitoring would never
-//! learn of a new job whose command is not in cron's `PATH`.
+//! A start of `--schedule` whose command is missing or not executable. Without a record of it,
+//! monitoring would never learn of a new job whose command is not in cron's `PATH`.
 
 use crate::client::{NoInterrupt, Nodes};
 use crate::clock::BootTime;
@@ -11,11 +11,15 @@ use crate::secrets::program_name_only;
 use crate::stored::{Holder, Record, RecordedEnd};
 use std::time::SystemTime;
 
-/// Records the failed start with one request. The result is ignored, because the run exits with `status` whatever Redis answers.
+/// Records the failed start with one request. The result is ignored, because the run exits with
+/// `status` whatever Redis answers.
 pub(super) fn record_failed_start(config: &RunConfig, nodes: &mut Nodes, status: ExitStatus) {
     let Some((_, tick)) = config.scheduled() else { return };
     let now = SystemTime::now();
-    let holder = Holder { program: program_name(config.argv[0].to_bytes()), ..config.options.holder.clone() };
+    let holder = Holder {
+        program: program_name(config.argv[0].to_bytes()),
+        ..config.options.holder.clone()
+    };
     let holder = holder.new_attempt(now).holder().clone();
     let ended = millis_since_1970(now);
     let splay = Some(millis(config.ticks.splay)).filter(|splay| *splay > 0);
@@ -33,8 +37,8 @@ pub(super) fn record_failed_start(config: &RunConfig, nodes: &mut Nodes, status:
 
 /// Returns the program name to store for `command`.
 ///
-/// A command that cannot be found may be a whole shell line, an assignment or a URL, so only its first word is stored. The
-/// rest may contain a password.
+/// A command that cannot be found may be a whole shell line, an assignment or a URL, so only its
+/// first word is stored. The rest may contain a password.
 fn program_name(command: &[u8]) -> String {
     let name = program_name_only(command);
     let name = String::from_utf8_lossy(&name);

@@ -2,13 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Hashes of a command line. Directories are ignored, because a rollout changes `/releases/41/bin/report`.
+/// Hashes of a command line. Directories are ignored, because a rollout changes
+/// `/releases/41/bin/report`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The hash that older versions compare. It covers only the text after each argument's last slash, which is `null`
-    /// for the argument `'backup >/dev/null'`.
+    /// The hash that older versions compare. It covers only the text after each argument's last
+    /// slash, which is `null` for the argument `'backup >/dev/null'`.
     command: u64,
-    /// The hash of the arguments split into shell words, with all parts of URLs. Older versions do not store it.
+    /// The hash of the arguments split into shell words, with all parts of URLs. Older versions do
+    /// not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     words: Option<u64>,
     /// The hash of what an interpreter runs: `a.sh` in `sh a.sh`. Older versions do not store it.
@@ -18,8 +20,9 @@ pub struct Fingerprint {
 
 impl Fingerprint {
     pub fn of<'a>(arguments: &(impl Iterator<Item = &'a [u8]> + Clone)) -> Self {
-        let words =
-            arguments.clone().flat_map(|argument| argument.split(|byte| b" \t\n<>|;&".contains(byte)));
+        let words = arguments
+            .clone()
+            .flat_map(|argument| argument.split(|byte| b" \t\n<>|;&".contains(byte)));
         let words = words.flat_map(|word| {
             let is_url = word.windows(3).any(|part| part == b"://");
             word.split(move |byte| is_url && *byte == b'/')

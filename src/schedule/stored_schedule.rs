@@ -27,11 +27,13 @@ pub struct PreviousSchedule {
 }
 
 impl Schedule {
-    /// The form for a tick record. If the zone's rule is unknown, its offset at `time` stands in for the rule.
+    /// The form for a tick record. If the zone's rule is unknown, its offset at `time` stands in
+    /// for the rule.
     pub fn stored(&self, time: u64) -> StoredSchedule {
         let rule = self.zone.rule.clone().unwrap_or_else(|| {
             let east = self.to_zoned_time(time).map_or(0, |time| time.offset().seconds());
-            // POSIX counts offsets to the west, so the sign in the rule is the opposite of the sign in the name.
+            // POSIX counts offsets to the west, so the sign in the rule is the opposite of the sign
+            // in the name.
             let sign = if east < 0 { '-' } else { '+' };
             let west = if east < 0 { '+' } else { '-' };
             let seconds = east.abs();
@@ -43,7 +45,8 @@ impl Schedule {
                 format!("<{sign}{hours:02}{minutes:02}>{west}{hours}:{minutes:02}")
             }
         });
-        let zone = self.offset_if_misleading(self.zone.name.clone().unwrap_or_else(|| rule.clone()), time);
+        let zone =
+            self.offset_if_misleading(self.zone.name.clone().unwrap_or_else(|| rule.clone()), time);
         StoredSchedule { cron: self.text.clone(), zone, rule, previous: None }
     }
 }
@@ -54,7 +57,8 @@ impl StoredSchedule {
         Some(Expression::parse(&self.cron).ok()?.in_zone(Zone::from_rule(&self.rule)?))
     }
 
-    /// Keeps `before` as the previous schedule if it has other ticks, and otherwise keeps the previous schedule of `before`.
+    /// Keeps `before` as the previous schedule if it has other ticks, and otherwise keeps the
+    /// previous schedule of `before`.
     pub(super) fn replacing(self, before: Self, now: u64) -> Self {
         let has_same_ticks = (&self.cron, &self.rule) == (&before.cron, &before.rule)
             || self
@@ -122,7 +126,11 @@ mod tests {
         for seconds in [0, 20_700, -12_600] {
             let zone = TimeZone::fixed(Offset::from_seconds(seconds).unwrap());
             let schedule = Expression::parse("0 3 * * *").unwrap().in_zone(zone);
-            assert_eq!(schedule.stored(NOW).schedule().unwrap().after(NOW), schedule.after(NOW), "{seconds}");
+            assert_eq!(
+                schedule.stored(NOW).schedule().unwrap().after(NOW),
+                schedule.after(NOW),
+                "{seconds}"
+            );
         }
     }
 }

@@ -29,8 +29,8 @@ pub(super) struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// `None` if no option asks for renewals. Otherwise this forks, and returns only in the background process. There must
-    /// be no other thread.
+    /// `None` if no option asks for renewals. Otherwise this forks, and returns only in the
+    /// background process. There must be no other thread.
     pub(super) fn prepare(args: &AcquireArgs, names: &LockNames) -> Result<Option<Self>> {
         let option = match args.pid {
             Some(_) => "--pid",
@@ -41,12 +41,16 @@ impl KeepAlive {
         check_keep_alive_is_possible(option, names)?;
         let lease = config::ttl(None)?;
         let background = Background::fork().context("cannot fork")?;
-        let owner_exit =
-            owner.as_ref().map(WatchedProcess::exit_fd).transpose().context(CANNOT_WATCH_MESSAGE)?;
+        let owner_exit = owner
+            .as_ref()
+            .map(WatchedProcess::exit_fd)
+            .transpose()
+            .context(CANNOT_WATCH_MESSAGE)?;
         Ok(Some(Self { lease, background, owner, owner_exit }))
     }
 
-    /// With `--pid`: a descriptor that is readable when `signals` is, or once the process has exited.
+    /// With `--pid`: a descriptor that is readable when `signals` is, or once the process has
+    /// exited.
     pub(super) fn signal_or_exit_fd(&self, signals: BorrowedFd<'_>) -> Result<Option<OwnedFd>> {
         let combine_with_signals = |exit: &OwnedFd| {
             let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
@@ -63,7 +67,8 @@ impl KeepAlive {
         self.owner.as_ref().filter(|owner| owner.has_exited()).map(WatchedProcess::pid)
     }
 
-    /// Lets the caller go on, and renews the lock until it is gone, `--ttl` is over, or `redis.signals` is readable.
+    /// Lets the caller go on, and renews the lock until it is gone, `--ttl` is over, or
+    /// `redis.signals` is readable.
     pub(super) fn renew_in_background(
         self,
         mut redis: RedisAccess,
@@ -83,19 +88,25 @@ impl KeepAlive {
 
 /// The process that `--pid` names.
 fn watch_owner_process(text: &OsStr) -> Result<WatchedProcess, UserError> {
-    let Some(pid) = text.to_str().and_then(|text| text.parse::<i32>().ok()).filter(|pid| *pid > 0) else {
+    let Some(pid) = text.to_str().and_then(|text| text.parse::<i32>().ok()).filter(|pid| *pid > 0)
+    else {
         let advice = if text == "0" {
             "$PPID is 0 if the parent is outside the container; use --keep-alive there"
         } else {
             "in a script, write --pid $$"
         };
-        return Err(usage(format!("--pid {}: not a process id", quote(text.as_bytes()))).hint(advice));
+        return Err(
+            usage(format!("--pid {}: not a process id", quote(text.as_bytes()))).hint(advice)
+        );
     };
     if pid.cast_unsigned() == std::process::id() {
-        return Err(config_error(format!("--pid {pid} is acquire itself, so the lock would not be renewed"))
-            .hint("leave exec out, or name a process that outlives acquire"));
+        return Err(config_error(format!(
+            "--pid {pid} is acquire itself, so the lock would not be renewed"
+        ))
+        .hint("leave exec out, or name a process that outlives acquire"));
     }
-    WatchedProcess::new(pid).ok_or_else(|| config_error(format!("--pid {pid}: no such process is running")))
+    WatchedProcess::new(pid)
+        .ok_or_else(|| config_error(format!("--pid {pid}: no such process is running")))
 }
 
 /// Fails where `option`, which asks for renewals, cannot work.

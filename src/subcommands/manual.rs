@@ -5,7 +5,8 @@ use anyhow::{Context, Result};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
-/// Title and text of the sections that follow SUBCOMMANDS. [`append_paragraphs`] describes the format.
+/// Title and text of the sections that follow SUBCOMMANDS. [`append_paragraphs`] describes the
+/// format.
 const CLOSING_SECTIONS: &[(&str, &str)] = &[
     ("KINDS OF LOCKS", include_str!("man/locks.txt")),
     ("SCHEDULED JOBS", include_str!("man/schedules.txt")),
@@ -50,7 +51,8 @@ pub(super) fn render_man_page() -> Result<Vec<u8>> {
     Ok(wrap_long_lines(&String::from_utf8(page)?).into_bytes())
 }
 
-/// Wraps long lines at spaces, as man page tools expect. Roff requests, tags and verbatim lines stay whole.
+/// Wraps long lines at spaces, as man page tools expect. Roff requests, tags and verbatim lines
+/// stay whole.
 fn wrap_long_lines(page: &str) -> String {
     const MAX_LINE_WIDTH: usize = 80;
     let mut folded = String::new();
@@ -63,7 +65,9 @@ fn wrap_long_lines(page: &str) -> String {
             && !is_verbatim
             && !is_next_line_a_tag(&folded)
         {
-            let Some(space) = rest[..MAX_LINE_WIDTH].rfind(' ').or_else(|| rest.find(' ')) else { break };
+            let Some(space) = rest[..MAX_LINE_WIDTH].rfind(' ').or_else(|| rest.find(' ')) else {
+                break;
+            };
             folded.push_str(&rest[..space]);
             folded.push('\n');
             rest = &rest[space + 1..];
@@ -143,7 +147,10 @@ fn subcommands_section() -> Result<Roff> {
         }
         roff.control("PP", []).text([roman("Examples:")]);
         append_verbatim(&mut roff, subcommand.examples.iter().map(String::as_str));
-        roff.control("PP", []).text([roman("Exit codes:")]).control("RS", ["4"]).control("PD", ["0"]);
+        roff.control("PP", [])
+            .text([roman("Exit codes:")])
+            .control("RS", ["4"])
+            .control("PD", ["0"]);
         for (code, meaning) in &subcommand.exit_codes {
             roff.control("TP", ["4"]).text([bold(code)]).text([roman(meaning)]);
         }
@@ -159,7 +166,8 @@ fn append_argument(roff: &mut Roff, argument: &ArgumentText) {
         tag.extend(argument.value.as_ref().map(|_| roman(" ")));
     }
     tag.extend(argument.value.as_ref().map(italic));
-    // The width is given because a list before this paragraph would otherwise pass on its own width.
+    // The width is given because a list before this paragraph would otherwise pass on its own
+    // width.
     roff.control("TP", ["7"]).text(tag).text([roman(&argument.help)]);
 }
 
@@ -170,8 +178,9 @@ fn section(title: &str, text: &str) -> Roff {
     roff
 }
 
-/// Converts `text` to roff. Empty lines separate paragraphs. `# Title` is a subheading, `term<TAB>text` is a tagged paragraph, `- text` is an
-/// item of a list, and an indented paragraph is printed verbatim.
+/// Converts `text` to roff. Empty lines separate paragraphs. `# Title` is a subheading,
+/// `term<TAB>text` is a tagged paragraph, `- text` is an item of a list, and an indented paragraph
+/// is printed verbatim.
 fn append_paragraphs(roff: &mut Roff, text: &str) {
     let mut follows_heading = true;
     for paragraph in text.trim_end().split("\n\n") {

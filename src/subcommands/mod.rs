@@ -1,5 +1,5 @@
-//! The subcommands, one module each. They share `names` (lock names and patterns), `search`, `slots`,
-//! `redis_access` and `stdout`. `keep_alive` is a part of `acquire`.
+//! The subcommands, one module each. They share `names` (lock names and patterns), `search`,
+//! `slots`, `redis_access` and `stdout`. `keep_alive` is a part of `acquire`.
 
 mod acquire;
 mod check;

@@ -40,35 +40,48 @@ pub(super) fn warn_of_url(names: &[OsString]) {
     }
 }
 
-/// Checks the names of a subcommand that only reports. With a URL among them, its answer would seem to be about the Redis in the URL, and its output
-/// would repeat its password.
+/// Checks the names of a subcommand that only reports. With a URL among them, its answer would seem
+/// to be about the Redis in the URL, and its output would repeat its password.
 ///
-/// - If a lock with that name exists, nothing happens.¶/// - If none exists and the URL has a password, that is an error.¶/// - If none exists and the URL has no password, a warning is printed, because a free lock of `--no-trace` leaves nothing by which it is known.¶/// - If Redis does not tell, a warning is printed; the subcommand then meets the same fault.
+/// - If a lock with that name exists, nothing happens.¶/// - If none exists and the URL has a
+///   password, that is an error.¶/// - If none exists and the URL has no password, a warning is
+///   printed, because a free lock of `--no-trace` leaves nothing by which it is known.¶/// - If
+///   Redis does not tell, a warning is printed; the subcommand then meets the same fault.
 pub(super) fn refuse_unknown_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
     for url in urls_among(names) {
         match lock_exists(url, nodes) {
             Ok(true) => {}
-            Ok(false) if has_password(url) => return Err(url_as_name_error(url, "there is no such lock")),
+            Ok(false) if has_password(url) => {
+                return Err(url_as_name_error(url, "there is no such lock"));
+            }
             Ok(false) | Err(_) => warn_that_url_is_a_name(url),
         }
     }
     Ok(())
 }
 
-/// Checks the names of a subcommand that takes locks. With a URL among them, it would report success on the wrong Redis, and store the password there.
+/// Checks the names of a subcommand that takes locks. With a URL among them, it would report
+/// success on the wrong Redis, and store the password there.
 ///
-/// - A URL with a password is an error, unless Redis confirms that a lock with that name exists.¶/// - A URL without a password gets a warning on a terminal. A script that works stays silent, because cron would mail the warning.
+/// - A URL with a password is an error, unless Redis confirms that a lock with that name
+///   exists.¶/// - A URL without a password gets a warning on a terminal. A script that works stays
+///   silent, because cron would mail the warning.
 pub(super) fn refuse_to_take_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
     for url in urls_among(names).filter(|url| has_password(url)) {
         match lock_exists(url, nodes) {
             Ok(true) => {}
             Ok(false) => return Err(url_as_name_error(url, "there is no such lock")),
             Err(fault) => {
-                return Err(url_as_name_error(url, &format!("no such lock could be found ({fault})")));
+                return Err(url_as_name_error(
+                    url,
+                    &format!("no such lock could be found ({fault})"),
+                ));
             }
         }
     }
-    if let Some(url) = urls_among(names).find(|url| !has_password(url) && std::io::stderr().is_terminal()) {
+    if let Some(url) =
+        urls_among(names).find(|url| !has_password(url) && std::io::stderr().is_terminal())
+    {
         warn_that_url_is_a_name(url);
     }
     Ok(())
@@ -76,7 +89,13 @@ pub(super) fn refuse_to_take_urls(names: &[OsString], nodes: &mut Nodes) -> Resu
 
 fn lock_exists(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
     let side_keys = [SideKey::Fence, SideKey::Last, SideKey::Runs, SideKey::Tick];
-    let found = inspect(nodes, &Key::scratch(name.to_vec()), &side_keys, BootTime::NEVER, &mut NoInterrupt)?;
+    let found = inspect(
+        nodes,
+        &Key::scratch(name.to_vec()),
+        &side_keys,
+        BootTime::NEVER,
+        &mut NoInterrupt,
+    )?;
     Ok(found.occupancy.occupant != Occupant::Nobody
         || found.fencing.is_some()
         || found.last.is_some()
@@ -87,10 +106,14 @@ fn url_as_name_error(url: &[u8], why: &str) -> UserError {
     usage(format!("{}, and {why}", url_as_name_message(url))).hint(URL_NEEDS_OPTION)
 }
 
-/// The names that are Redis URLs, and not patterns. `redis://*` is a pattern for locks that are named after servers, but a password may contain a `*` too.
+/// The names that are Redis URLs, and not patterns. `redis://*` is a pattern for locks that are
+/// named after servers, but a password may contain a `*` too.
 fn urls_among(names: &[OsString]) -> impl Iterator<Item = &[u8]> {
     let is_pattern = |name: &[u8]| without_password(name).contains(&b'*');
-    names.iter().map(|name| name.as_bytes()).filter(move |name| is_redis_url(name) && !is_pattern(name))
+    names
+        .iter()
+        .map(|name| name.as_bytes())
+        .filter(move |name| is_redis_url(name) && !is_pattern(name))
 }
 
 fn has_password(url: &[u8]) -> bool {

@@ -21,12 +21,14 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
         )),
         Occupant::Acquire(holder) if is_held_by_acquire(occupancy) => {
             // With `--keep-alive`, the key's expiry is only that of the present lease.
-            let end =
-                match (holders_token(&occupancy.value).filter(|_| holder.keep_alive), occupancy.expires_in) {
-                    (Some(token), _) => format!("expires at {}", messages::format_token_expiry(token)),
-                    (None, Some(left)) => format!("expires in {}", show(left)),
-                    (None, None) => "never expires".to_owned(),
-                };
+            let end = match (
+                holders_token(&occupancy.value).filter(|_| holder.keep_alive),
+                occupancy.expires_in,
+            ) {
+                (Some(token), _) => format!("expires at {}", messages::format_token_expiry(token)),
+                (None, Some(left)) => format!("expires in {}", show(left)),
+                (None, None) => "never expires".to_owned(),
+            };
             Some(format!(
                 "lock {key} was taken with acquire and {end}, unless it is released earlier\n{}",
                 hint_for_other_terminal("if its owner is gone", "release --force")
@@ -49,12 +51,15 @@ pub(super) fn advice_after_timeout(key: &Key, occupancy: &Occupancy) -> Option<S
             Some(format!("give a longer --wait, or terminate the job: redlock-run stop {key}"))
         }
         _ => is_held_by_acquire(occupancy).then(|| {
-            format!("give a longer --wait, or if its owner is gone: redlock-run release --force {key}")
+            format!(
+                "give a longer --wait, or if its owner is gone: redlock-run release --force {key}"
+            )
         }),
     }
 }
 
-/// Whether `acquire` holds the lock. Once `release` has left the lock to the runs that use its token, the lock ends with those runs.
+/// Whether `acquire` holds the lock. Once `release` has left the lock to the runs that use its
+/// token, the lock ends with those runs.
 fn is_held_by_acquire(occupancy: &Occupancy) -> bool {
     matches!(occupancy.occupant, Occupant::Acquire(_))
         && !occupancy.occupant.is_pause()

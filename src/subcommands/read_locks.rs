@@ -1,5 +1,5 @@
-//! The one way in which subcommands read locks. A lock that cannot be read does not hide the others, so each subcommand
-//! decides for itself what such a lock means.
+//! The one way in which subcommands read locks. A lock that cannot be read does not hide the
+//! others, so each subcommand decides for itself what such a lock means.
 
 use crate::client::{BATCH, Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
@@ -8,7 +8,8 @@ use crate::lock::inspect_many;
 use crate::protocol::{KeyState, Reading, RunsToRead};
 
 /// What to read if only the holder matters.
-pub(super) const HOLDER_ONLY: Reading<'static> = Reading { side_keys: &[], runs: RunsToRead::Newest };
+pub(super) const HOLDER_ONLY: Reading<'static> =
+    Reading { side_keys: &[], runs: RunsToRead::Newest };
 
 /// A key, with its state or with the reason why that is unknown.
 pub(super) struct LockReadResult {
@@ -27,7 +28,9 @@ pub(super) fn read_locks(
     let mut locks = Vec::with_capacity(keys.len());
     for batch in keys.chunks(BATCH) {
         let states = inspect_many(nodes, batch, reading, limit, interrupt)?;
-        locks.extend(batch.iter().cloned().zip(states).map(|(key, state)| LockReadResult { key, state }));
+        locks.extend(
+            batch.iter().cloned().zip(states).map(|(key, state)| LockReadResult { key, state }),
+        );
     }
     Ok(locks)
 }

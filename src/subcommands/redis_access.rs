@@ -18,35 +18,41 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// How long to retry while Redis is unreachable. Unlike a run's lock, what these subcommands leave may stay for hours.
+/// How long to retry while Redis is unreachable. Unlike a run's lock, what these subcommands leave
+/// may stay for hours.
 pub(super) const OUTAGE_RETRY_TIME: Duration = Duration::from_secs(10);
 
 pub(super) struct RedisAccess<'a> {
     pub(super) nodes: Nodes,
-    /// Interrupts a wait on HUP, INT, QUIT or TERM, unless the caller ignores that signal, as nohup(1) does.
+    /// Interrupts a wait on HUP, INT, QUIT or TERM, unless the caller ignores that signal, as
+    /// nohup(1) does.
     pub(super) signals: BorrowedFd<'a>,
     pub(super) default_url: bool,
 }
 
 impl RedisAccess<'_> {
-    /// Runs `subcommand`. If a signal interrupts it, the subcommand cleans up and the process then dies of that signal.
+    /// Runs `subcommand`. If a signal interrupts it, the subcommand cleans up and the process then
+    /// dies of that signal.
     pub(super) fn run(
         args: &ServerArgs,
         subcommand: impl FnOnce(RedisAccess) -> Result<ExitStatus>,
     ) -> Result<ProgramExit> {
         let (mut nodes, default_url) = config::nodes(args)?;
         let (read, write) = UnixStream::pair().context("cannot create a socket")?;
-        let signals = [SIGHUP, SIGINT, SIGQUIT, SIGTERM].into_iter().filter(|signal| !was_ignored(*signal));
-        let mut delivery =
-            SignalDelivery::with_pipe(read, write, SignalOnly, signals).context("cannot receive signals")?;
+        let signals =
+            [SIGHUP, SIGINT, SIGQUIT, SIGTERM].into_iter().filter(|signal| !was_ignored(*signal));
+        let mut delivery = SignalDelivery::with_pipe(read, write, SignalOnly, signals)
+            .context("cannot receive signals")?;
         let mut signals = delivery.get_read().as_fd();
         let outcome = connect(&mut nodes, &mut signals).map_err(anyhow::Error::from);
-        let fault = match outcome.and_then(|()| subcommand(RedisAccess { nodes, signals, default_url })) {
-            Ok(status) => return Ok(status.into()),
-            Err(error) => error.downcast::<Fault>()?,
-        };
+        let fault =
+            match outcome.and_then(|()| subcommand(RedisAccess { nodes, signals, default_url })) {
+                Ok(status) => return Ok(status.into()),
+                Err(error) => error.downcast::<Fault>()?,
+            };
         let signal = delivery.pending().next().filter(|_| fault.kind == FaultKind::Interrupted);
-        Ok(signal.map_or_else(|| messages::report_fatal_fault(&fault, default_url), ProgramExit::Signal))
+        Ok(signal
+            .map_or_else(|| messages::report_fatal_fault(&fault, default_url), ProgramExit::Signal))
     }
 
     /// Repeats `step` while it fails with a temporary fault, and begins no try after `until`.
@@ -80,14 +86,19 @@ impl RedisAccess<'_> {
     }
 }
 
-/// The first step of every subcommand that talks to Redis. Afterwards all addresses of one cluster count as one node.
+/// The first step of every subcommand that talks to Redis. Afterwards all addresses of one cluster
+/// count as one node.
 pub(super) fn connect(nodes: &mut Nodes, interrupt: &mut dyn Interrupt) -> Result<(), Fault> {
     debug_log::start_writing();
     Ok(nodes.merge_clusters(interrupt)?)
 }
 
-/// Fails if a node has missed a request that all must get. `consequence` says what that may lead to.
-pub(super) fn fail_if_nodes_missed(nodes: Vec<(usize, Fault)>, consequence: &str) -> Result<(), Fault> {
+/// Fails if a node has missed a request that all must get. `consequence` says what that may lead
+/// to.
+pub(super) fn fail_if_nodes_missed(
+    nodes: Vec<(usize, Fault)>,
+    consequence: &str,
+) -> Result<(), Fault> {
     let faults: Vec<_> = nodes.into_iter().map(|(_, fault)| fault).collect();
     let mut fault = Fault::joined(consequence, &faults);
     fault.hint.get_or_insert_with(|| "run this again once it answers".to_owned());

@@ -1,7 +1,8 @@
-//! A resource that is guarded by fencing tokens: a counter, which a job reads at its start and writes at its end.
+//! A resource that is guarded by fencing tokens: a counter, which a job reads at its start and
+//! writes at its end.
 //!
-//! The counter remembers the largest token that it has seen, and refuses smaller ones. So it loses no update even if a
-//! job outlives its lease, provided that no two holders get the same token.
+//! The counter remembers the largest token that it has seen, and refuses smaller ones. So it loses
+//! no update even if a job outlives its lease, provided that no two holders get the same token.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -10,7 +11,8 @@ use std::path::Path;
 
 const PREFIX: &str = "counter-";
 
-/// The counter's file gets a record of this size for each access. The last record is the counter's state.
+/// The counter's file gets a record of this size for each access. The last record is the counter's
+/// state.
 const RECORD_SIZE: usize = 32;
 
 pub(crate) struct Counter(File);
@@ -44,9 +46,11 @@ impl Counter {
     fn access(&self, token: u64, change: impl FnOnce(State) -> State) -> Option<State> {
         self.0.lock().expect("a file lock");
         let old = self.state();
-        let accepted = (token >= old.largest_token).then(|| change(State { largest_token: token, ..old }));
+        let accepted =
+            (token >= old.largest_token).then(|| change(State { largest_token: token, ..old }));
         let new = accepted.unwrap_or(State { refusals: old.refusals + 1, ..old });
-        let record = [new.largest_token, new.value, new.updates, new.refusals].map(u64::to_le_bytes);
+        let record =
+            [new.largest_token, new.value, new.updates, new.refusals].map(u64::to_le_bytes);
         (&self.0).write_all(record.as_flattened()).expect("to write a record");
         self.0.unlock().expect("a file lock");
         accepted

@@ -1,4 +1,5 @@
-//! The job: this test program, started again by `redlock-run`. Its log is the only evidence of when it ran.
+//! The job: this test program, started again by `redlock-run`. Its log is the only evidence of when
+//! it ran.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -14,8 +15,8 @@ use crate::support::program::{end_on_signals, shutdown_requested};
 /// The first argument that makes this program act as a job.
 pub(crate) const JOB: &str = "--as-a-job";
 
-/// The variable that has the job's orders, one word per line. They are not arguments, because all hosts must run the same
-/// command for a tick.
+/// The variable that has the job's orders, one word per line. They are not arguments, because all
+/// hosts must run the same command for a tick.
 pub(crate) const ORDERS: &str = "CHAOS_ORDERS";
 
 /// In place of the counter's name, for a job that has no fencing token of its own.
@@ -44,17 +45,21 @@ pub(crate) struct Job {
     pub(crate) nested_end: Option<(Moment, ExitStatus)>,
 }
 
-/// Acts as a job. Its orders are the number of its call, how many milliseconds to work, and the counter to increment.
-/// The command line of a nested run may follow, and then the orders of that run's job.
+/// Acts as a job. Its orders are the number of its call, how many milliseconds to work, and the
+/// counter to increment. The command line of a nested run may follow, and then the orders of that
+/// run's job.
 pub(crate) fn work() -> ExitCode {
     let orders = env::var(ORDERS).expect("the job's orders");
     let orders: Vec<&str> = orders.lines().collect();
-    let [call, millis, counter, ref nested @ ..] = orders[..] else { panic!("too few orders: {orders:?}") };
-    let variable = |name| env::var(name).ok().map(|text: String| text.parse::<u64>().expect("a number"));
+    let [call, millis, counter, ref nested @ ..] = orders[..] else {
+        panic!("too few orders: {orders:?}")
+    };
+    let variable =
+        |name| env::var(name).ok().map(|text: String| text.parse::<u64>().expect("a number"));
     let fencing = variable("REDLOCK_RUN_FENCING_TOKEN").unwrap_or(0);
     let slot = variable("REDLOCK_RUN_SLOT").unwrap_or(1);
-    // Each line is a single write, because all jobs of a round share the file. KILL can cut a write short at the end of a
-    // page, so all lines have one length, which divides that of a page.
+    // Each line is a single write, because all jobs of a round share the file. KILL can cut a write
+    // short at the end of a page, so all lines have one length, which divides that of a page.
     let log = |event: &str| {
         let line = format!("{call} {fencing} {slot} {} {event}", Moment::now().nanos());
         std::io::stdout().write_all(format!("{line:<63}\n").as_bytes()).expect("to write a line");
@@ -72,7 +77,8 @@ pub(crate) fn work() -> ExitCode {
     let _ = writeln!(std::io::stderr(), "{AT_WORK}");
     let end = Moment::now() + Duration::from_millis(millis.parse().expect("a number"));
     beat_until(&mut || end.left().is_zero() || shutdown_requested());
-    if let (Some(last), false) = (nested.iter().position(|word| *word == JOB), shutdown_requested()) {
+    if let (Some(last), false) = (nested.iter().position(|word| *word == JOB), shutdown_requested())
+    {
         let mut command = Command::new(nested[0]);
         command.args(&nested[1..=last]).env(ORDERS, nested[last + 1..].join("\n"));
         let mut run = command.spawn().expect("the program under test to start");
@@ -97,7 +103,8 @@ pub(crate) fn work() -> ExitCode {
 pub(crate) fn read(log: &str) -> BTreeMap<usize, Job> {
     let mut jobs = BTreeMap::new();
     for line in log.lines() {
-        let (call, line) = parse_line(line).unwrap_or_else(|| panic!("not a line of a job: {line:?}"));
+        let (call, line) =
+            parse_line(line).unwrap_or_else(|| panic!("not a line of a job: {line:?}"));
         let job = jobs.entry(call).or_insert(line);
         job.last = line.last;
         job.is_complete |= line.is_complete;

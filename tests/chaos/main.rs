@@ -1,4 +1,5 @@
-//! Chaos test: clients use every feature of the lock while its Redis servers crash, hang, fail over and lose data.
+//! Chaos test: clients use every feature of the lock while its Redis servers crash, hang, fail over
+//! and lose data.
 //!
 //! A round starts private servers of one of these kinds (`servers/`):
 //!
@@ -8,8 +9,8 @@
 //! | `sentinel` | a master, one or two replicas and three Sentinels | crashes and hangs, planned failovers, and a master that is cut off from its replicas |
 //! | `cluster` | three masters with a replica each | the same, and resharding |
 //!
-//! For some seconds, about ten clients then call `redlock-run` again and again, and kill or stop some of the calls
-//! (`clients/`):
+//! For some seconds, about ten clients then call `redlock-run` again and again, and kill or stop
+//! some of the calls (`clients/`):
 //!
 //! | `MIX` | clients |
 //! |---|---|
@@ -20,18 +21,26 @@
 //!
 //! The jobs log heartbeats. After each round, these rules are checked (`verdict/`):
 //!
-//! - No two jobs overlap in one slot of a lock, unless both are readers or one is nested in the other. A job's slot is at
-//!   most its `--slots`, so at most N jobs run in N slots. A nested run joins the slot of its outer run.
-//! - A later writer has a greater fencing token, and a counter that is guarded by these tokens loses no update.
-//! - A run with `--token` does not start after the release of its token. Without faults, it is not refused before that.
+//! - No two jobs overlap in one slot of a lock, unless both are readers or one is nested in the
+//!   other. A job's slot is at most its `--slots`, so at most N jobs run in N slots. A nested run
+//!   joins the slot of its outer run.
+//! - A later writer has a greater fencing token, and a counter that is guarded by these tokens
+//!   loses no update.
+//! - A run with `--token` does not start after the release of its token. Without faults, it is not
+//!   refused before that.
 //! - No job runs during a pause, and no new job starts while a pause waits.
-//! - When `stop` reports that no job is left, the job has ended. No job is cut short without a cause.
-//! - No tick runs again after it was completed or stopped, and no host skips a tick that nobody has completed.
-//! - Once the faults have ended, every call ends. No waiter stays behind a free lock for longer than docs/guarantees.md says.
-//! - No node holds the lock of a run that has ended, and no call fails with an exit code that means a bug or wrong usage.
+//! - When `stop` reports that no job is left, the job has ended. No job is cut short without a
+//!   cause.
+//! - No tick runs again after it was completed or stopped, and no host skips a tick that nobody has
+//!   completed.
+//! - Once the faults have ended, every call ends. No waiter stays behind a free lock for longer
+//!   than docs/guarantees.md says.
+//! - No node holds the lock of a run that has ended, and no call fails with an exit code that means
+//!   a bug or wrong usage.
 //!
-//! The report counts each kind of client and of fault. It also counts the exceptions that were excused because the
-//! documentation admits them. A run with all kinds of rounds fails if a kind of client has never succeeded.
+//! The report counts each kind of client and of fault. It also counts the exceptions that were
+//! excused because the documentation admits them. A run with all kinds of rounds fails if a kind of
+//! client has never succeeded.
 //!
 //! # Use
 //!
@@ -50,7 +59,8 @@
 //! | `STORY` | | if not empty, print the timeline of every round |
 //! | `REDLOCK_RUN_BIN` | the one just built | the program under test |
 //!
-//! `make chaos-plants` shows that this test can fail: it plants bugs in a copy of the sources, and each must be caught.
+//! `make chaos-plants` shows that this test can fail: it plants bugs in a copy of the sources, and
+//! each must be caught.
 
 mod clients;
 mod counter;
@@ -78,7 +88,8 @@ use settings::{Plan, Settings};
 use support::{moment, program, stalls};
 use verdict::Verdict;
 
-/// A kind of client can miss its chance in a short run. At most this many calm rounds are added for it.
+/// A kind of client can miss its chance in a short run. At most this many calm rounds are added for
+/// it.
 const MOST_EXTRA_ROUNDS: usize = 20;
 
 fn main() -> ExitCode {
@@ -100,8 +111,12 @@ fn main() -> ExitCode {
     program::end_on_signals();
     stalls::watch();
     println!("binary {}\nSEED={}", settings.program, settings.seed);
-    let session =
-        Session { settings, began: Moment::now(), rounds: AtomicUsize::new(0), report: Mutex::default() };
+    let session = Session {
+        settings,
+        began: Moment::now(),
+        rounds: AtomicUsize::new(0),
+        report: Mutex::default(),
+    };
     thread::scope(|scope| {
         for _ in 0..session.settings.parallel {
             scope.spawn(|| session.play_planned_rounds());
@@ -147,7 +162,8 @@ impl Session {
         }
     }
 
-    /// Returns the kinds of clients that should have succeeded, but have not even in further rounds.
+    /// Returns the kinds of clients that should have succeeded, but have not even in further
+    /// rounds.
     fn play_for_missing_clients(&self) -> Vec<&'static str> {
         if !self.settings.has_all_plans() || self.must_end() {
             return Vec::new();
@@ -175,7 +191,8 @@ impl Session {
     }
 
     fn must_end(&self) -> bool {
-        let has_occurred = |text: &String| self.report().violations.iter().any(|what| what.contains(text));
+        let has_occurred =
+            |text: &String| self.report().violations.iter().any(|what| what.contains(text));
         program::shutdown_requested() || self.settings.until.as_ref().is_some_and(has_occurred)
     }
 

@@ -55,7 +55,8 @@ impl Report {
 
     /// Prints the table and the totals.
     pub(crate) fn show(&self) {
-        let columns: BTreeSet<Topology> = self.rows.values().flat_map(BTreeMap::keys).copied().collect();
+        let columns: BTreeSet<Topology> =
+            self.rows.values().flat_map(BTreeMap::keys).copied().collect();
         let line = |what: &str, cells: Vec<String>| {
             let cells: Vec<String> = cells.iter().map(|cell| format!("{cell:>9}")).collect();
             println!("{what:<70}{}", cells.concat());

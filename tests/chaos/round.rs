@@ -17,14 +17,16 @@ use crate::support::rng::Rng;
 use crate::support::stalls;
 use crate::verdict::idle;
 
-/// How long the clients keep starting calls. It is short, because a deadlock or a leftover lock shows only at the end.
+/// How long the clients keep starting calls. It is short, because a deadlock or a leftover lock
+/// shows only at the end.
 const LENGTH: Duration = Duration::from_secs(5);
 
 /// The same for servers that must have the time to fail over.
 const LENGTH_WITH_FAILOVERS: Duration = Duration::from_secs(12);
 
-/// If no call ends and no job begins for this long on healthy servers, the rest wait for ever. The longest legitimate wait is for a
-/// leftover lock (3 s), behind stopped waiters (up to 7 s), and then for a long job (3.2 s).
+/// If no call ends and no job begins for this long on healthy servers, the rest wait for ever. The
+/// longest legitimate wait is for a leftover lock (3 s), behind stopped waiters (up to 7 s), and
+/// then for a long job (3.2 s).
 pub(crate) const LONGEST_STANDSTILL: Duration = Duration::from_secs(15);
 
 /// A round is given up if its servers need longer than this to recover.
@@ -60,7 +62,8 @@ pub(crate) struct Round {
 
 impl Round {
     pub(crate) fn play(settings: &Settings, number: u64, plan: Plan) -> Self {
-        // A SIGCHLD can interrupt a request to a server, which the test's client then sends a second time.
+        // A SIGCHLD can interrupt a request to a server, which the test's client then sends a
+        // second time.
         SigSet::from(Signal::SIGCHLD).thread_block().expect("a signal mask");
         let rng = |stream: usize| Rng::new(settings.seed, stream as u64 | number << 8);
         let mut servers = Servers::start(plan.topology, &mut rng(0));
@@ -78,7 +81,8 @@ impl Round {
                 context.give_up();
                 is_over.store(true, Ordering::Relaxed);
             });
-            let watcher = (plan.mix == Mix::Queue).then(|| scope.spawn(|| idle::watch(&nodes, &is_over)));
+            let watcher =
+                (plan.mix == Mix::Queue).then(|| scope.spawn(|| idle::watch(&nodes, &is_over)));
             let clients = plan.mix.clients().into_iter().zip(2..);
             let clients: Vec<_> = clients
                 .map(|(client, stream)| scope.spawn(move || context.repeat(client, rng(stream))))
@@ -89,7 +93,11 @@ impl Round {
                 clients.iter().all(thread::ScopedJoinHandle::is_finished)
             });
             is_over.store(true, Ordering::Relaxed);
-            (outages, finish, watcher.map(|watcher| watcher.join().expect("the watcher")).unwrap_or_default())
+            (
+                outages,
+                finish,
+                watcher.map(|watcher| watcher.join().expect("the watcher")).unwrap_or_default(),
+            )
         });
         let jobs = context.jobs();
         let mut calls = context.into_calls();
@@ -116,7 +124,10 @@ impl Round {
             };
             let inside = call.outer.map(|outer| format!(" inside {outer}")).unwrap_or_default();
             let (number, stderr) = (call.number, stderr.join("\n               "));
-            events.push((call.from, format!("call {number} starts{inside}: {}", call.options.join(" "))));
+            events.push((
+                call.from,
+                format!("call {number} starts{inside}: {}", call.options.join(" ")),
+            ));
             events.push((call.until, format!("call {number} ends: {signal}{end}; {stderr}")));
         }
         for (number, Job { fencing, slot, first, last, is_complete, .. }) in &self.jobs {
@@ -127,18 +138,24 @@ impl Round {
             ));
             events.push((
                 *last,
-                format!("JOB {number} {}", if *is_complete { "is complete" } else { "is cut short" }),
+                format!(
+                    "JOB {number} {}",
+                    if *is_complete { "is complete" } else { "is cut short" }
+                ),
             ));
         }
         for outage in &self.outages {
             events.push((outage.from, format!("SERVER {}: {}", outage.server, outage.name)));
-            events
-                .push((outage.until, format!("SERVER {} has recovered from {}", outage.server, outage.name)));
+            events.push((
+                outage.until,
+                format!("SERVER {} has recovered from {}", outage.server, outage.name),
+            ));
         }
         events.retain(|(at, _)| (from..=until).contains(at));
         events.sort();
-        let line =
-            |(at, what): (Moment, String)| format!("    {:>10} {what}\n", at.since(self.began).to_string());
+        let line = |(at, what): (Moment, String)| {
+            format!("    {:>10} {what}\n", at.since(self.began).to_string())
+        };
         events.into_iter().map(line).collect()
     }
 }
@@ -148,7 +165,8 @@ pub(crate) fn stalled(from: Moment, until: Moment) -> Duration {
     stalls::between(from.to_system_time(), until.to_system_time())
 }
 
-/// Waits until the clients `have_ended`, or never will. The faults have ended, and no client begins anything new.
+/// Waits until the clients `have_ended`, or never will. The faults have ended, and no client begins
+/// anything new.
 fn await_clients(context: &Context, servers: &Servers, have_ended: impl Fn() -> bool) -> Finish {
     context.note_progress();
     let give_up_at = Moment::now() + LONGEST_RECOVERY;
@@ -178,14 +196,17 @@ fn await_clients(context: &Context, servers: &Servers, have_ended: impl Fn() -> 
 /// Adds to each run that a job has started what that job has logged of it.
 fn complete_nested_runs(calls: &mut [Call], jobs: &BTreeMap<usize, Job>) {
     for number in 0..calls.len() {
-        let Some(outer) = calls[number].outer.filter(|_| calls[number].pid.is_none()) else { continue };
+        let Some(outer) = calls[number].outer.filter(|_| calls[number].pid.is_none()) else {
+            continue;
+        };
         let outer_until = calls[outer].until;
         let call = &mut calls[number];
         call.until = call.from;
         if let Some(job) = jobs.get(&outer) {
             call.from = job.first;
-            (call.until, call.end) =
-                job.nested_end.map_or((outer_until, End::Unknown), |(at, status)| (at, End::Exited(status)));
+            (call.until, call.end) = job
+                .nested_end
+                .map_or((outer_until, End::Unknown), |(at, status)| (at, End::Exited(status)));
         }
     }
 }

@@ -35,7 +35,8 @@ const PLANS: [(Topology, Mix); 18] = [
     (Nodes(5), CalmFleet),
 ];
 
-/// So many rounds are always played. The first ones of [`PLANS`] have every kind of servers and every mix of clients.
+/// So many rounds are always played. The first ones of [`PLANS`] have every kind of servers and
+/// every mix of clients.
 const FEWEST_ROUNDS: usize = 8;
 
 /// Which rounds to play, and on which program.
@@ -67,11 +68,15 @@ impl Settings {
                 && mix.as_ref().is_none_or(|name| name == plan.mix.name())
                 && fault.as_ref().is_none_or(|name| plan.topology.can_have(plan.mix, name))
         };
-        let plans: Vec<Plan> =
-            PLANS.map(|(topology, mix)| Plan { topology, mix }).into_iter().filter(is_wanted).collect();
+        let plans: Vec<Plan> = PLANS
+            .map(|(topology, mix)| Plan { topology, mix })
+            .into_iter()
+            .filter(is_wanted)
+            .collect();
         if plans.is_empty() {
             return Err(
-                "no round has these SERVERS, MIX and FAULT; tests/chaos/main.rs lists their values".into()
+                "no round has these SERVERS, MIX and FAULT; tests/chaos/main.rs lists their values"
+                    .into(),
             );
         }
         let old = text("OLD")

@@ -58,7 +58,8 @@ fn the_wait_ends_when_the_runner_exits_even_while_redis_is_down() {
             server.kill();
         }
         runner.signal(SIGKILL);
-        let message = format!("redlock-run: no lock was taken: process {} has exited\n", runner.pid());
+        let message =
+            format!("redlock-run: no lock was taken: process {} has exited\n", runner.pid());
         waiter.finish().stderr(message).expect_status(75);
         assert!(is_down || !server.redis.exists("job:intent"));
     }

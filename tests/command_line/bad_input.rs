@@ -1,4 +1,5 @@
-//! Bad input gives one error line, hints and the right status. It never takes a lock, panics or shows a password.
+//! Bad input gives one error line, hints and the right status. It never takes a lock, panics or
+//! shows a password.
 
 use std::time::Duration;
 
@@ -40,7 +41,9 @@ fn an_invalid_or_out_of_range_value_exits_64() {
         (&["--ttl", "0"], &["--ttl", "'0'"]),
         (
             &["--ttl", "1M"],
-            &["--ttl '1M': unknown unit 'M'\nredlock-run:   hint: the units are ms, s, m (minutes), h and d"],
+            &[
+                "--ttl '1M': unknown unit 'M'\nredlock-run:   hint: the units are ms, s, m (minutes), h and d",
+            ],
         ),
         (&["--ttl", "50ms"], &["--ttl", "100ms"]),
         (&["--ttl", "25h"], &["--ttl", "24h"]),

@@ -1,4 +1,5 @@
-//! The wait queue, shared locks and the records for monitoring beside the released programs, and with the rights that those documented.
+//! The wait queue, shared locks and the records for monitoring beside the released programs, and
+//! with the rights that those documented.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,14 +29,15 @@ fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
             .expect("a line of rights");
         server.redis.send(&rights.replace(" minimal ", " jobs ").split(' ').collect::<Vec<_>>());
         let url = server.tcp_url().replace("://", "://jobs:PASSWORD@");
-        let run = |program: &Path, args: &[&str]| Run::of(program, args).env("REDLOCK_RUN_URL", &url);
+        let run =
+            |program: &Path, args: &[&str]| Run::of(program, args).env("REDLOCK_RUN_URL", &url);
         let new: &Path = program().as_ref();
         for (program, options) in [(&*old.program, &[][..]), (new, &[]), (new, &["--shared"])] {
             let mut holder =
                 run(program, &[options, &["-k", KEY, "--", "sh", "-c", SLEEPS]].concat()).spawn();
             holder.job();
-            let waiters =
-                [&*old.program, new, new].map(|it| run(it, &["-k", KEY, "--", "echo", "ran"]).spawn());
+            let waiters = [&*old.program, new, new]
+                .map(|it| run(it, &["-k", KEY, "--", "echo", "ran"]).spawn());
             wait_until("all wait", SOON, || server.waiters() == 3);
             holder.signal(SIGTERM);
             for mut waiter in waiters {
@@ -67,7 +69,8 @@ fn readers_keep_an_old_run_out_and_wake_it_when_the_last_has_ended() {
 
 /// The releases that have `option`.
 fn with_option(option: &str) -> Vec<Release> {
-    let has_it = |old: &Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains(option);
+    let has_it =
+        |old: &Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains(option);
     let all = releases();
     assert!(all.is_empty() || all.iter().any(has_it));
     all.into_iter().filter(has_it).collect()
@@ -86,7 +89,8 @@ fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
             Run::of(program, args).env("REDLOCK_RUN_URL", server.url()).env("TZ", &zone).finish()
         };
         let (old, new): (&Path, &Path) = (&old.program, program().as_ref());
-        // The second line changes the ticks, and the third is so long that the record must leave it out.
+        // The second line changes the ticks, and the third is so long that the record must leave it
+        // out.
         let lines = ["0 3 * * *", "0 3,15 * * *", &format!("{} 3 * * *", ["0"; 500].join(","))];
         for line in lines {
             for (first, second) in [(new, old), (old, new), (new, old)] {
@@ -94,7 +98,11 @@ fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
                 run(first, &tick).stdout("ran\n").expect_status(0);
                 run(second, &tick).expect_status(0);
                 let next = |program| {
-                    run(program, &["status", "--json", KEY]).stdout_text().parse::<Value>().expect("JSON")["next"].clone()
+                    run(program, &["status", "--json", KEY])
+                        .stdout_text()
+                        .parse::<Value>()
+                        .expect("JSON")["next"]
+                        .clone()
                 };
                 assert!(next(old).is_string() && next(old) == next(new));
                 run(second, &["status", "--failed", "--overdue", KEY]).expect_status(0);
@@ -109,7 +117,9 @@ fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
 fn an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick() {
     for old in with_option("--schedule") {
         let server = Server::start();
-        let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish();
+        let run = |args: &[&str]| {
+            Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish()
+        };
         let line = |command| ["-q", "-k", KEY, "--schedule", "@yearly", "--splay", "1ms", command];
         Run::on(&server, line("no-such-command")).finish().any_output().expect_status(127);
         run(&["status", "--failed"]).stdout_contains("job: last run exit 127").expect_status(1);
@@ -144,7 +154,8 @@ fn an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it() {
         let server = Server::start();
         let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url());
         // The first release passes no tokens on.
-        let passes_tokens = run(&["-k", "any", "--", "printenv", "REDLOCK_RUN_HELD"]).finish().any_output();
+        let passes_tokens =
+            run(&["-k", "any", "--", "printenv", "REDLOCK_RUN_HELD"]).finish().any_output();
         let nested = if passes_tokens.code() == Some(0) {
             format!("{} -n -k child true", program())
         } else {
@@ -156,7 +167,10 @@ fn an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it() {
         parent.job();
         let mut pause = Run::on(&server, ["pause", "-w", "15s", "parent", "child"]).spawn();
         pause.wait_for_stderr("waiting for parent");
-        run(&["-n", "-k", "child", "--", "true"]).finish().stderr_contains("root@").expect_status(75);
+        run(&["-n", "-k", "child", "--", "true"])
+            .finish()
+            .stderr_contains("root@")
+            .expect_status(75);
         run(&["status", "child"]).finish().stdout_contains("child").expect_status(0);
         gate.open();
         parent.finish().any_output().expect_status(0);
@@ -168,11 +182,14 @@ fn an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it() {
 #[test]
 fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has_a_mark() {
     let releases = releases();
-    let has_pause =
-        |old: &&Release| Run::of(&old.program, ["pause", "--help"]).finish().any_output().code() == Some(0);
+    let has_pause = |old: &&Release| {
+        Run::of(&old.program, ["pause", "--help"]).finish().any_output().code() == Some(0)
+    };
     for old in releases.iter().filter(has_pause) {
         let server = Server::start();
-        let run = |args: &[&str]| Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish();
+        let run = |args: &[&str]| {
+            Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish()
+        };
         let _first = holding(&server, &[]);
         let token = Run::on(&server, ["acquire", "--ttl", "1m", "--slots", "2", KEY])
             .finish()
@@ -193,13 +210,21 @@ fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_al
     for old in since_1_1_0() {
         let server = Server::start();
         let run = |args: &[&str]| {
-            Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).env("REDLOCK_RUN_TTL", "3s")
+            Run::of(&old.program, args)
+                .env("REDLOCK_RUN_URL", server.url())
+                .env("REDLOCK_RUN_TTL", "3s")
         };
-        let acquire =
-            Run::on(&server, ["acquire", "--keep-alive", "--ttl", "1h", "--note", "pipeline 7", KEY]);
+        let acquire = Run::on(
+            &server,
+            ["acquire", "--keep-alive", "--ttl", "1h", "--note", "pipeline 7", KEY],
+        );
         let lock = KeptAlive::by(acquire.env("REDLOCK_RUN_TTL", "3s"), &server, KEY);
-        let step = |script| run(&["-n", "-k", KEY, "-c", script]).env("REDLOCK_RUN_HELD", &lock.token);
-        run(&["status", KEY]).finish().stdout_contains("redlock-run acquire), pipeline 7").expect_status(0);
+        let step =
+            |script| run(&["-n", "-k", KEY, "-c", script]).env("REDLOCK_RUN_HELD", &lock.token);
+        run(&["status", KEY])
+            .finish()
+            .stdout_contains("redlock-run acquire), pipeline 7")
+            .expect_status(0);
         run(&["-n", "-k", KEY, "true"]).finish().stderr_contains("held by").expect_status(75);
 
         let mut stopped = step(SLEEPS).spawn();

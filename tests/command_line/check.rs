@@ -28,7 +28,8 @@ fn check(server: &Server, options: &[&str]) -> Outcome {
 #[test]
 fn a_healthy_server_exits_0() {
     let outcome = check(&healthy(), &[]);
-    outcome.check(outcome.stdout_text().lines().all(|line| line.starts_with("ok ")), "only ok lines");
+    outcome
+        .check(outcome.stdout_text().lines().all(|line| line.starts_with("ok ")), "only ok lines");
     outcome.stdout_contains("a lock was taken, renewed, waited for and released").expect_status(0);
 }
 
@@ -40,7 +41,8 @@ fn a_risky_setting_exits_1_with_a_hint() {
         .stdout_contains("CONFIG SET maxmemory-policy noeviction")
         .stdout_contains("a restart without a snapshot, forgets its locks")
         .expect_status(1);
-    let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"]);
+    let server =
+        Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"]);
     check(&server, &[])
         .stdout_contains("volatile-lru: when memory is full, the server drops locks first")
         .stdout_contains("; for a managed service, in its parameter group")
@@ -68,7 +70,8 @@ fn a_fault_that_prevents_locking_gives_the_same_status_as_a_run() {
 
 #[test]
 fn one_dead_node_of_three_warns_and_a_duplicate_node_exits_78() {
-    let nodes: Vec<Server> = (0..2).map(|_| Server::start_on_port(&["--appendonly", "yes"])).collect();
+    let nodes: Vec<Server> =
+        (0..2).map(|_| Server::start_on_port(&["--appendonly", "yes"])).collect();
     let urls = format!("{} {} redis://127.0.0.1:1", nodes[0].tcp_url(), nodes[1].tcp_url());
     let on = |urls: &str| Run::without_url(["check"]).env("REDLOCK_RUN_URL", urls).finish();
     on(&urls)
@@ -99,7 +102,8 @@ fn json_has_one_object_for_each_finding() {
 #[test]
 fn a_writable_replica_fails() {
     let master = Server::start_on_port(&crate::support::server::SYNCS_AT_ONCE);
-    let settings = ["--replicaof", "127.0.0.1", &master.port().to_string(), "--replica-read-only", "no"];
+    let settings =
+        ["--replicaof", "127.0.0.1", &master.port().to_string(), "--replica-read-only", "no"];
     let replica = Server::start_with(&settings);
     // Its first sync would wipe the trial lock out.
     wait_until("it follows", SOON, || {
@@ -124,7 +128,8 @@ fn check_warns_that_redis_6_2_6_ignores_min_replicas_to_write() {
     // A newer server obeys the setting and refuses the lock.
     let Some(new) = downloads::server("redis-8.8") else { return };
     let outcome = check(&Server::start_program(&new, &settings), &[]);
-    outcome.check(!outcome.stdout_text().contains("min-replicas-to-write inside"), "no such warning");
+    outcome
+        .check(!outcome.stdout_text().contains("min-replicas-to-write inside"), "no such warning");
     outcome.any_output().expect_status(69);
 }
 
@@ -136,7 +141,8 @@ fn a_cluster_master_without_a_replica_is_reported() {
     let check = |replicas: usize| {
         let cluster = Cluster::start(replicas);
         let outcome =
-            Run::without_url(["check", "--command-timeout", "10s", "--url", &cluster.url(0)]).finish();
+            Run::without_url(["check", "--command-timeout", "10s", "--url", &cluster.url(0)])
+                .finish();
         (cluster, outcome)
     };
     let (cluster, outcome) = check(2);
@@ -153,7 +159,8 @@ fn several_addresses_of_a_cluster_are_one_node() {
         return;
     }
     let cluster = Cluster::start(0);
-    let outcome = Run::without_url(["check", "--url", &cluster.url(0), "--url", &cluster.url(1)]).finish();
+    let outcome =
+        Run::without_url(["check", "--url", &cluster.url(0), "--url", &cluster.url(1)]).finish();
     outcome.check(!outcome.stdout_text().contains("FAIL"), "no failure");
     outcome.stdout_contains("a lock was taken, renewed, waited for and released").expect_status(1);
 }
@@ -162,7 +169,8 @@ fn several_addresses_of_a_cluster_are_one_node() {
 #[test]
 fn a_master_with_one_replica_is_fine() {
     let watched = SentinelGroup::start(1, None, None);
-    let check = Run::without_url(["check", "--sentinel", MASTER]).env("REDLOCK_RUN_URL", watched.urls());
+    let check =
+        Run::without_url(["check", "--sentinel", MASTER]).env("REDLOCK_RUN_URL", watched.urls());
     let outcome = check.finish();
     outcome.check(!outcome.stdout_text().contains("replica"), "no finding about replicas");
     outcome.any_output().expect_status(1);
@@ -216,7 +224,8 @@ fn a_user_restricted_to_one_lock_is_asked_for_its_key() {
     as_user(&["job"]).any_output().expect_status(0);
 }
 
-/// `make install` puts the program into /usr/local/bin, and a package into /usr/bin, where cron looks.
+/// `make install` puts the program into /usr/local/bin, and a package into /usr/bin, where cron
+/// looks.
 #[test]
 fn another_version_in_the_path_is_reported_with_a_note_on_cron() {
     let server = healthy();
@@ -240,13 +249,18 @@ fn a_cluster_user_who_cannot_wait_for_replicas_is_warned() {
         return;
     }
     let cluster = Cluster::start(0);
-    for (rights, warns) in [("-wait", true), ("-cluster -info", true), ("-cluster +cluster|nodes", false)] {
+    for (rights, warns) in
+        [("-wait", true), ("-cluster -info", true), ("-cluster +cluster|nodes", false)]
+    {
         cluster.send_to_all(&format!("ACL SETUSER jobs reset on >pw ~* +@all {rights}"));
         let url = cluster.url(0).replace("//", "//jobs:pw@");
         let outcome = Run::without_url(["check", KEY, "--url", &url]).finish();
         let text = outcome.stdout_text();
         outcome.check(text.contains("locks do not wait for replicas") == warns, rights);
-        outcome.check(text.contains("ACL SETUSER jobs +wait +cluster|nodes") == warns, "the line to paste");
+        outcome.check(
+            text.contains("ACL SETUSER jobs +wait +cluster|nodes") == warns,
+            "the line to paste",
+        );
     }
 }
 
@@ -270,5 +284,7 @@ fn missing_rights_for_the_line_are_named_but_are_no_warning() {
     let outcome = check(&server, &[]).stdout_contains("?     waiting ");
     outcome.stdout_contains("hint: grant this user +zadd +zrank\n").expect_status(0);
     server.redis.send(&["ACL", "SETUSER", "default", "+zadd", "+zrank", "-zrange", "-zrangebylex"]);
-    check(&server, &[]).stdout_contains("hint: grant this user +zrange +zrangebylex\n").expect_status(0);
+    check(&server, &[])
+        .stdout_contains("hint: grant this user +zrange +zrangebylex\n")
+        .expect_status(0);
 }

@@ -1,4 +1,5 @@
-//! Where `CI` is set, a terminal may be a log that shows only whole lines, and at which nobody answers.
+//! Where `CI` is set, a terminal may be a log that shows only whole lines, and at which nobody
+//! answers.
 
 use std::time::{Duration, Instant};
 
@@ -90,7 +91,9 @@ fn slow_an_unanswered_question_ends_after_30_seconds_and_changes_nothing() {
     terminal.read_until("</dev/null");
     terminal.read_until("nothing was changed");
     assert_eq!(terminal.wait().code(), Some(79));
-    stays("without CI, the question stays", Duration::from_secs(2), || !at_a_desk.leader().is_dead());
+    stays("without CI, the question stays", Duration::from_secs(2), || {
+        !at_a_desk.leader().is_dead()
+    });
     assert!(server.redis.exists(KEY));
     assert_eq!(step(&server, "redlock-run release --force job </dev/null").wait().code(), Some(0));
     assert!(!server.redis.exists(KEY));

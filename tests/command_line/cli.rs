@@ -1,4 +1,5 @@
-//! The command line: which arguments belong to the job, duration syntax, and precedence of settings.
+//! The command line: which arguments belong to the job, duration syntax, and precedence of
+//! settings.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ const PRINT_ARGS: [&str; 4] = ["sh", "-c", "for a in \"$@\"; do echo \"[$a]\"; d
 #[test]
 fn everything_from_the_first_non_option_on_belongs_to_the_job() {
     let server = Server::start();
-    let job_args = ["-v", "-n", "--version", "-h", "--help", "--", "--key", "x", "", " ", "-", "--"];
+    let job_args =
+        ["-v", "-n", "--version", "-h", "--help", "--", "--key", "x", "", " ", "-", "--"];
     let expected = format!("[{}]\n", job_args.join("]\n["));
     for wrapper_args in [vec!["--key", KEY], vec!["--key", KEY, "--"]] {
         let args = wrapper_args.iter().chain(&PRINT_ARGS).chain(&job_args);
@@ -69,7 +71,11 @@ fn standard_input_reaches_the_job_byte_for_byte() {
     let server = Server::start();
     // 200 kB of all byte values: more than any pipe holds.
     let bytes: Vec<u8> = (0..=255).cycle().take(200_000).collect();
-    Run::on(&server, ["--key", KEY, "cat"]).stdin_bytes(&bytes).finish().stdout(&bytes).expect_status(0);
+    Run::on(&server, ["--key", KEY, "cat"])
+        .stdin_bytes(&bytes)
+        .finish()
+        .stdout(&bytes)
+        .expect_status(0);
 }
 
 #[test]
@@ -94,7 +100,8 @@ fn common_duration_formats_are_accepted() {
         for options in [&["--ttl", text][..], &[&joined]] {
             // A machine stall of 50 ms is enough to lose the shortest of these leases.
             let stall = Duration::from_millis(15);
-            let Some(outcome) = retry_if_stalled(stall, || sh(&server, options, script).finish()) else {
+            let Some(outcome) = retry_if_stalled(stall, || sh(&server, options, script).finish())
+            else {
                 return;
             };
             outcome.stdout(&expected).expect_status(0);
@@ -155,7 +162,10 @@ fn a_likely_typo_exits_64_with_a_suggestion() {
     }
     // The job's arguments are not checked for typos.
     let server = Server::start();
-    Run::on(&server, ["-k", "job", "--", "echo", "-key"]).finish().stdout("-key\n").expect_status(0);
+    Run::on(&server, ["-k", "job", "--", "echo", "-key"])
+        .finish()
+        .stdout("-key\n")
+        .expect_status(0);
     Run::on(&server, ["-k", "job", "echo", "-key"]).finish().stdout("-key\n").expect_status(0);
 }
 
@@ -164,7 +174,10 @@ fn units_may_be_words() {
     let server = Server::start();
     let options = ["--wait", "10min", "--ttl", "2 minutes", "--kill-after", "1hour"];
     sh(&server, &options, "true").finish().expect_status(0);
-    sh(&server, &["--wait", "10 apples"], "true").finish().stderr_contains("ms, s, m").expect_status(64);
+    sh(&server, &["--wait", "10 apples"], "true")
+        .finish()
+        .stderr_contains("ms, s, m")
+        .expect_status(64);
 }
 
 #[test]
@@ -213,10 +226,12 @@ fn the_fast_path_agrees_with_clap_on_every_line_it_accepts() {
             }
             words.extend(end);
         }
-        let Some(fast) = parse_common_run(&words[1..].iter().map(Into::into).collect::<Vec<_>>()) else {
+        let Some(fast) = parse_common_run(&words[1..].iter().map(Into::into).collect::<Vec<_>>())
+        else {
             continue;
         };
-        let slow = RunArgs::try_parse_from(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+        let slow =
+            RunArgs::try_parse_from(&words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
         assert_eq!(format!("{fast:?}"), format!("{slow:?}"), "{words:?}");
         parsed += 1;
     }

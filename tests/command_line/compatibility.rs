@@ -38,7 +38,8 @@ pub(super) fn releases() -> Vec<Release> {
         crate::support::skip("only `make compat` builds the releases");
         return Vec::new();
     };
-    let dirs = fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("a release").path());
+    let dirs =
+        fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("a release").path());
     let built = dirs.filter(|dir| dir.join("redlock-run").exists());
     let release = |dir: PathBuf| Release {
         program: dir.join("redlock-run"),
@@ -47,7 +48,8 @@ pub(super) fn releases() -> Vec<Release> {
     built.map(release).collect()
 }
 
-/// A server and a directory with one version of `redlock-run`, and stubs for the commands that the READMEs call.
+/// A server and a directory with one version of `redlock-run`, and stubs for the commands that the
+/// READMEs call.
 struct Installation {
     job_dir: JobDir,
     server: Server,
@@ -55,13 +57,19 @@ struct Installation {
 
 impl Installation {
     fn new(program: &Path) -> Self {
-        let server = Server::start_on_port_with_password(&["--requirepass", PASSWORD], Some(PASSWORD));
+        let server =
+            Server::start_on_port_with_password(&["--requirepass", PASSWORD], Some(PASSWORD));
         let job_dir = JobDir::new();
         std::os::unix::fs::symlink(program, job_dir.path().join("redlock-run")).expect("a link");
         for job in
-            "backup report mail import migrate sync collect load job deploy.sh test.sh backup.sh".split(' ')
+            "backup report mail import migrate sync collect load job deploy.sh test.sh backup.sh"
+                .split(' ')
         {
-            write_executable(&job_dir.path().join(job), &format!("#!/bin/sh\necho {job} >>called\n"), 0o755);
+            write_executable(
+                &job_dir.path().join(job),
+                &format!("#!/bin/sh\necho {job} >>called\n"),
+                0o755,
+            );
         }
         job_dir.script("password", PASSWORD);
         Self { job_dir, server }
@@ -86,7 +94,8 @@ impl Installation {
     }
 }
 
-/// Asserts that each command line has the same result with the release and with the current program.
+/// Asserts that each command line has the same result with the release and with the current
+/// program.
 #[track_caller]
 fn assert_same_behaviour(old: &Release, lines: impl IntoIterator<Item = String>) {
     let (before, now) = (Installation::new(&old.program), Installation::new(program().as_ref()));
@@ -102,22 +111,25 @@ fn assert_same_behaviour(old: &Release, lines: impl IntoIterator<Item = String>)
     assert!(differences.is_empty() && count > 0, "\n{differences}");
 }
 
-/// Runs the examples from each release's README and `--help`, adapted to the test's Redis and files.
+/// Runs the examples from each release's README and `--help`, adapted to the test's Redis and
+/// files.
 #[test]
 fn the_documented_commands_of_each_release_still_work() {
     for old in releases() {
         let help = Installation::new(&old.program).run("redlock-run --help").stdout_text();
         let blocks = old.readme.split("```").skip(1).step_by(2).flat_map(str::lines);
         let examples = help.lines().filter(|line| line.starts_with("  redlock-run "));
-        let lines = blocks.chain(examples).filter(|line| line.contains("redlock-run ")).map(|line| {
-            let line = line.split("   ").find(|part| part.contains("redlock-run ")).unwrap_or(line);
-            let line = line.trim().trim_start_matches("$ ").trim_end_matches('&');
-            let line = line
-                .replace("/usr/local/bin/", "")
-                .replace("/srv/data", ".")
-                .replace("/etc/redlock.pw", "password");
-            line.replace("redis.example.com:6379", "$(echo ${REDLOCK_RUN_URL#*//})")
-        });
+        let lines =
+            blocks.chain(examples).filter(|line| line.contains("redlock-run ")).map(|line| {
+                let line =
+                    line.split("   ").find(|part| part.contains("redlock-run ")).unwrap_or(line);
+                let line = line.trim().trim_start_matches("$ ").trim_end_matches('&');
+                let line = line
+                    .replace("/usr/local/bin/", "")
+                    .replace("/srv/data", ".")
+                    .replace("/etc/redlock.pw", "password");
+                line.replace("redis.example.com:6379", "$(echo ${REDLOCK_RUN_URL#*//})")
+            });
         assert_same_behaviour(&old, lines);
     }
 }
@@ -153,17 +165,26 @@ fn options(help: &str) -> Vec<String> {
 
 #[test]
 fn every_option_of_each_release_still_works() {
-    let verbs =
-        ["--key job OPTION -- true", "status OPTION job", "check OPTION job", "release --force OPTION job"];
+    let verbs = [
+        "--key job OPTION -- true",
+        "status OPTION job",
+        "check OPTION job",
+        "release --force OPTION job",
+    ];
     let acquire = ["acquire --ttl 5s OPTION job", "completions OPTION bash", "man OPTION"];
     for old in releases() {
         let installed = Installation::new(&old.program);
         let lines = verbs.iter().chain(&acquire).flat_map(|line| {
             let (verb, _) = line.split_once(' ').expect("several words");
             let help = installed.run(&format!("redlock-run {verb} --help")).stdout_text();
-            let help = if verb == "--key" { installed.run("redlock-run --help").stdout_text() } else { help };
+            let help = if verb == "--key" {
+                installed.run("redlock-run --help").stdout_text()
+            } else {
+                help
+            };
             let is_verb = verb == "--key" || help.contains(&format!("Usage: redlock-run {verb}"));
-            // Exceptions: --watch never exits, and the current program rejects -h or the version with a command.
+            // Exceptions: --watch never exits, and the current program rejects -h or the version
+            // with a command.
             let differs = |option: &String| {
                 option.starts_with("--watch")
                     || verb == "--key" && ["-h ", "-V ", "--version "].contains(&option.as_str())
@@ -195,19 +216,24 @@ fn shape(json: &Value, path: &str) -> BTreeMap<String, String> {
 fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
     for old in releases() {
         let installed = Installation::new(program().as_ref());
-        // Runs `writer` twice. Returns the shape of `reader`'s status during the second run, and the names of that
-        // job's variables.
+        // Runs `writer` twice. Returns the shape of `reader`'s status during the second run, and
+        // the names of that job's variables.
         let observe = |writer: &Path, reader: &Path| {
             installed.server.redis.send(&["FLUSHALL"]);
             let (writer, reader) = (writer.display(), reader.display());
-            let inspect = format!("sh -c 'REDLOCK_RUN_PASSWORD={PASSWORD} {reader} status --json job; env'");
+            let inspect =
+                format!("sh -c 'REDLOCK_RUN_PASSWORD={PASSWORD} {reader} status --json job; env'");
             let text = installed
                 .run(&format!("{writer} -k job true; {writer} -k job --note x -- {inspect}"))
                 .stdout_text();
             let (json, environment) = text.split_once('\n').expect("an object and the environment");
             let variables = environment.lines().filter_map(|line| line.split('=').next());
-            let variables = variables.filter(|name| name.starts_with("REDLOCK_RUN_")).map(str::to_owned);
-            (shape(&serde_json::from_str(json).expect("JSON"), ""), variables.collect::<BTreeSet<_>>())
+            let variables =
+                variables.filter(|name| name.starts_with("REDLOCK_RUN_")).map(str::to_owned);
+            (
+                shape(&serde_json::from_str(json).expect("JSON"), ""),
+                variables.collect::<BTreeSet<_>>(),
+            )
         };
         let (expected, variables) = observe(&old.program, &old.program);
         for (writer, reader) in [
@@ -238,8 +264,9 @@ fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
             continue;
         }
         for (first, second) in [(&*old, new), (new, &*old)] {
-            let ticks =
-                format!("{first} --once-per 1d -k job backup && {second} --once-per 1d -k job backup");
+            let ticks = format!(
+                "{first} --once-per 1d -k job backup && {second} --once-per 1d -k job backup"
+            );
             assert_eq!(
                 installed.run_fresh(&ticks),
                 (Some(0), BTreeSet::from(["backup".to_owned()])),
@@ -250,7 +277,9 @@ fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
                 let ticks = if program == new { "--schedule '0 3 * * *'" } else { "--once-per 1d" };
                 format!("TZ={} {program} {ticks} -k job backup", zone_at_three())
             });
-            let mixed = format!("{earlier} && {later} && {old} status job >/dev/null; [ $? = 1 ] && {later}");
+            let mixed = format!(
+                "{earlier} && {later} && {old} status job >/dev/null; [ $? = 1 ] && {later}"
+            );
             assert_eq!(installed.run_fresh(&mixed).0, Some(0), "{mixed}");
             assert_eq!(installed.job_dir.read("called"), "backup", "must run once: {mixed}");
             let nested = format!("{first} -n -k job {second} -n -k job load");
@@ -271,15 +300,17 @@ const WORK: &str = "exec 9>>working; flock -n 9 || echo overlap >>overlaps
 fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
     let releases = releases();
     let (server, job_dir) = (Server::start(), JobDir::new());
-    let programs: Vec<&Path> = releases.iter().map(|old| &*old.program).chain([program().as_ref()]).collect();
+    let programs: Vec<&Path> =
+        releases.iter().map(|old| &*old.program).chain([program().as_ref()]).collect();
     if programs.len() == 1 {
         return;
     }
     in_parallel(trials(150), |trial| {
         let mut rng = Rng::new(0, trial.into());
         let args = ["--key", KEY, "--ttl", "1s", "-q", "--", "bash", "-c", WORK];
-        let run =
-            Run::of(rng.one_of(&programs), args).env("REDLOCK_RUN_URL", server.url()).in_dir(job_dir.path());
+        let run = Run::of(rng.one_of(&programs), args)
+            .env("REDLOCK_RUN_URL", server.url())
+            .in_dir(job_dir.path());
         let mut run = run.spawn();
         if rng.chance(15) {
             std::thread::sleep(rng.length(Duration::ZERO..Duration::from_millis(150)));
@@ -298,7 +329,9 @@ fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
 #[test]
 fn old_and_new_programs_wake_each_other() {
     for old in releases() {
-        for (holder, waiter) in [(&*old.program, program().as_ref()), (program().as_ref(), &*old.program)] {
+        for (holder, waiter) in
+            [(&*old.program, program().as_ref()), (program().as_ref(), &*old.program)]
+        {
             let what = format!("the hand-over from {} to {}", holder.display(), waiter.display());
             stalls::assert_once_within(&what, WOKEN_WITHIN, || {
                 let server = Server::start();
@@ -322,22 +355,27 @@ fn old_and_new_programs_wake_each_other() {
 #[test]
 fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
     let releases = releases();
-    let knows_stop =
-        |old: &&Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains("stop KEY");
+    let knows_stop = |old: &&Release| {
+        Run::of(&old.program, ["--help"]).finish().stdout_text().contains("stop KEY")
+    };
     assert!(releases.is_empty() || releases.iter().any(|old| knows_stop(&old)));
     for old in releases.iter().filter(knows_stop) {
         let server = Server::start();
-        let run = |program: &Path, args: &[&str]| Run::of(program, args).env("REDLOCK_RUN_URL", server.url());
+        let run = |program: &Path, args: &[&str]| {
+            Run::of(program, args).env("REDLOCK_RUN_URL", server.url())
+        };
         let script = "trap 'echo TERM' TERM; echo $$; while :; do sleep 600 & wait; done";
         let mut holder =
-            run(&old.program, &["--key", KEY, "--ttl", "2s", "--kill-after", "0", "-c", script]).spawn();
+            run(&old.program, &["--key", KEY, "--ttl", "2s", "--kill-after", "0", "-c", script])
+                .spawn();
         holder.job();
         let stop = run(program().as_ref(), &["stop", "--force", "--wait", "1500ms", KEY]).finish();
         stop.stderr_contains("takes --force for a plain stop").expect_status(75);
         holder.wait_for_stdout("TERM\n");
         let script = "trap 'exit 0' TERM; sleep 600 & wait";
         let timed_out =
-            run(program().as_ref(), &["--key", "slow", "--time-limit", "200ms", "-c", script]).finish();
+            run(program().as_ref(), &["--key", "slow", "--time-limit", "200ms", "-c", script])
+                .finish();
         timed_out.any_output().expect_status(124);
         run(&old.program, &["status", "--failed", "slow"])
             .finish()
@@ -351,12 +389,15 @@ fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
 fn old_programs_keep_a_run_without_an_end_and_take_no_time_limit_for_a_success() {
     for release in releases() {
         let server = Server::start();
-        let old =
-            |args: &[&str]| Run::of(&release.program, args).env("REDLOCK_RUN_URL", server.url()).finish();
-        let limited = sh(&server, &["--time-limit", "500ms"], "trap 'exit 0' TERM; sleep 600 & wait");
+        let old = |args: &[&str]| {
+            Run::of(&release.program, args).env("REDLOCK_RUN_URL", server.url()).finish()
+        };
+        let limited =
+            sh(&server, &["--time-limit", "500ms"], "trap 'exit 0' TERM; sleep 600 & wait");
         limited.finish().any_output().expect_status(124);
         let run = holding(&server, &[]);
-        let has_start = || server.redis.get("job:runs").is_some_and(|runs| runs.contains(r#""begun""#));
+        let has_start =
+            || server.redis.get("job:runs").is_some_and(|runs| runs.contains(r#""begun""#));
         wait_until("the start is recorded", SOON, has_start);
         run.lose_host();
         server.redis.send(&["DEL", KEY]);

@@ -14,9 +14,10 @@ fn shell(name: &str, dir: &JobDir) -> Option<Pty> {
     tools::find(name)?;
     let (args, set_up): (&[&str], _) = match name {
         "bash" => (&["--norc", "--noprofile", "-i"], "source <(redlock-run completions bash)"),
-        "zsh" => {
-            (&["-f", "-i"], "autoload -U compinit; compinit -D -u; source <(redlock-run completions zsh)")
-        }
+        "zsh" => (
+            &["-f", "-i"],
+            "autoload -U compinit; compinit -D -u; source <(redlock-run completions zsh)",
+        ),
         _ => (
             &["--no-config", "-i"],
             "function fish_prompt; echo -n 'ready> '; end; redlock-run completions fish | source",
@@ -118,10 +119,19 @@ fn tab_completes_lock_names() {
 fn the_verbs_that_steer_a_fleet_complete_their_options_and_locks() {
     let server = Server::start();
     Run::on(&server, ["--key", "nightly", "true"]).finish().expect_status(0);
-    Run::on(&server, ["complete", "pause", "--f"]).finish().stdout_contains("--for\t").expect_status(0);
+    Run::on(&server, ["complete", "pause", "--f"])
+        .finish()
+        .stdout_contains("--for\t")
+        .expect_status(0);
     for verb in ["pause", "resume", "forget"] {
-        Run::on(&server, ["complete", ""]).finish().stdout_contains(&format!("\n{verb}\t")).expect_status(0);
-        Run::on(&server, ["complete", verb, "other", "ni"]).finish().stdout("nightly\n").expect_status(0);
+        Run::on(&server, ["complete", ""])
+            .finish()
+            .stdout_contains(&format!("\n{verb}\t"))
+            .expect_status(0);
+        Run::on(&server, ["complete", verb, "other", "ni"])
+            .finish()
+            .stdout("nightly\n")
+            .expect_status(0);
     }
 }
 
@@ -146,17 +156,22 @@ fn assert_completions(answers: &str) {
     }
 }
 
-/// Calls `TabExpansion2` directly, because PowerShell's line editor needs a terminal that answers queries.
+/// Calls `TabExpansion2` directly, because PowerShell's line editor needs a terminal that answers
+/// queries.
 #[test]
 fn powershell_gets_the_same_completions() {
     if tools::find("pwsh").is_none() {
         return;
     }
     let dir = dir();
-    let mut script = "redlock-run completions powershell | Out-String | Invoke-Expression\n".to_owned();
+    let mut script =
+        "redlock-run completions powershell | Out-String | Invoke-Expression\n".to_owned();
     for (typed, _) in LINES {
         let at = typed.len();
-        let _ = writeln!(script, "\"$((TabExpansion2 '{typed}' {at}).CompletionMatches.CompletionText)\"");
+        let _ = writeln!(
+            script,
+            "\"$((TabExpansion2 '{typed}' {at}).CompletionMatches.CompletionText)\""
+        );
     }
     let outcome = in_nest(Run::of("pwsh", ["-NoProfile", "-Command", &script]), &dir).finish();
     assert_completions(&outcome.stdout_text());

@@ -28,7 +28,8 @@ fn the_file_overrides_redis_url_but_not_redlock_run_url() {
     let alive = format!("REDLOCK_RUN_URL={}\n", server.url());
     assert_runs(with_settings(&server, &alive).env("REDIS_URL", DEAD));
     assert_runs(
-        with_settings(&server, &format!("REDLOCK_RUN_URL={DEAD}\n")).env("REDLOCK_RUN_URL", server.url()),
+        with_settings(&server, &format!("REDLOCK_RUN_URL={DEAD}\n"))
+            .env("REDLOCK_RUN_URL", server.url()),
     );
     assert_runs(with_settings(&server, "# nothing\n").env("REDIS_URL", server.url()));
 }
@@ -115,8 +116,12 @@ fn the_file_can_set_the_user_and_the_environment_cannot() {
     let server = Server::start_with_password(PASSWORD);
     server.redis.send(&["ACL", "SETUSER", "jobs", "on", ">other", "~*", "+@all"]);
     let url = format!("REDLOCK_RUN_URL={}\n", server.url());
-    assert_runs(with_settings(&server, &format!("{url}REDLOCK_RUN_USER=jobs\nREDLOCK_RUN_PASSWORD=other\n")));
-    let as_default_user = with_settings(&server, &format!("{url}REDLOCK_RUN_PASSWORD={PASSWORD}\n"));
+    assert_runs(with_settings(
+        &server,
+        &format!("{url}REDLOCK_RUN_USER=jobs\nREDLOCK_RUN_PASSWORD=other\n"),
+    ));
+    let as_default_user =
+        with_settings(&server, &format!("{url}REDLOCK_RUN_PASSWORD={PASSWORD}\n"));
     assert_runs(as_default_user.env("REDLOCK_RUN_USER", "jobs"));
 }
 

@@ -1,7 +1,9 @@
-//! A real cron(8) with two users as two hosts. `REDLOCK_TRIALS=3` waits for three minutes instead of one.
+//! A real cron(8) with two users as two hosts. `REDLOCK_TRIALS=3` waits for three minutes instead
+//! of one.
 //!
-//! The trial with three hosts takes ten minutes, and runs only if `REDLOCK_CRON_OLD` names the release c2c459a, as in
-//! `REDLOCK_CRON_OLD=$PWD/target/releases/c2c459a/redlock-run cargo test --test tests -- cron::` after `make compat`.
+//! The trial with three hosts takes ten minutes, and runs only if `REDLOCK_CRON_OLD` names the
+//! release c2c459a, as in `REDLOCK_CRON_OLD=$PWD/target/releases/c2c459a/redlock-run cargo test
+//! --test tests -- cron::` after `make compat`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +16,8 @@ use crate::support::jobs::write_executable;
 use crate::support::wait::stays;
 use crate::support::{JobDir, Run, Server, container, downloads, tools, trials, wait_until};
 
-/// Starts cron in isolation: with no other crontabs, and with a sendmail that saves mails to a file.
+/// Starts cron in isolation: with no other crontabs, and with a sendmail that saves mails to a
+/// file.
 const ISOLATED_CRON: &str = r#"
 mount -t tmpfs none /var/spool && mount -t tmpfs none /run && mount -t tmpfs none /usr/sbin || exit
 if [ -d /etc/cron.d ]; then mount -t tmpfs none /etc/cron.d || exit; fi
@@ -40,15 +43,26 @@ fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
     let job_dir = JobDir::new();
     chmod(job_dir.path(), 0o777);
     let (program, dir) = (crate::support::scratch::program(), job_dir.path().display());
-    write_executable(&job_dir.path().join("report"), &format!("#!/bin/sh\necho ran >>{dir}/runs\n"), 0o755);
-    write_executable(&job_dir.path().join("sendmail"), &format!("#!/bin/sh\ncat >>{dir}/mails\n"), 0o755);
+    write_executable(
+        &job_dir.path().join("report"),
+        &format!("#!/bin/sh\necho ran >>{dir}/runs\n"),
+        0o755,
+    );
+    write_executable(
+        &job_dir.path().join("sendmail"),
+        &format!("#!/bin/sh\ncat >>{dir}/mails\n"),
+        0o755,
+    );
     let settings = format!("REDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\n", server.tcp_url());
     let line = format!("{program} --schedule '* * * * *' --key report -- {dir}/report");
     job_dir.script("daemon", &format!("{settings}* * * * * {line}\n"));
-    // This host's clock is 2 s late. Its second job prints output, which proves that mails are captured.
-    job_dir.script("bin", &format!("{settings}* * * * * sleep 2; {line}\n* * * * * echo 'a word'\n"));
+    // This host's clock is 2 s late. Its second job prints output, which proves that mails are
+    // captured.
+    job_dir
+        .script("bin", &format!("{settings}* * * * * sleep 2; {line}\n* * * * * echo 'a word'\n"));
     let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
-    let run = Run::of("unshare", args.map(Into::into).into_iter().chain([job_dir.path().into(), cron]));
+    let run =
+        Run::of("unshare", args.map(Into::into).into_iter().chain([job_dir.path().into(), cron]));
     let mut cron = run.in_dir(job_dir.path()).spawn();
     let lines = |name: &str, with: &str| {
         let text = fs::read_to_string(job_dir.path().join(name)).unwrap_or_default();
@@ -63,7 +77,10 @@ fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
         stays("only one run per minute", Duration::from_secs(5), || lines("runs", "ran") <= minute);
         assert_eq!(lines("runs", "ran"), minute);
         let mails = job_dir.read("mails");
-        assert!(mails.matches("Subject:").count() == minute && !mails.contains("redlock-run"), "{mails}");
+        assert!(
+            mails.matches("Subject:").count() == minute && !mails.contains("redlock-run"),
+            "{mails}"
+        );
     }
 }
 
@@ -82,21 +99,41 @@ fn three_hosts_complete_one_run_a_tick_though_one_is_old_and_one_dies_under_its_
     let (program, dir) = (crate::support::scratch::program(), job_dir.path().display());
     fs::copy(release, job_dir.path().join("release")).expect("the release");
     let log = |what: &str| format!("echo {what} $(uname -n) $minute >>{dir}/log");
-    let report =
-        format!("#!/bin/sh\nminute=$(($(date +%s) / 60))\n{}\nsleep 5\n{}\n", log("began"), log("ended"));
+    let report = format!(
+        "#!/bin/sh\nminute=$(($(date +%s) / 60))\n{}\nsleep 5\n{}\n",
+        log("began"),
+        log("ended")
+    );
     write_executable(&job_dir.path().join("report"), &report, 0o755);
-    write_executable(&job_dir.path().join("sendmail"), &format!("#!/bin/sh\ncat >>{dir}/mails\n"), 0o755);
+    write_executable(
+        &job_dir.path().join("sendmail"),
+        &format!("#!/bin/sh\ncat >>{dir}/mails\n"),
+        0o755,
+    );
     let job = format!("--key report -- {dir}/report");
     let new = format!("{program} --schedule '* * * * *' {job}");
     // The old host is the first in odd minutes, and the last in even ones.
     let new = format!("0-58/2 * * * * {new}\n1-59/2 * * * * sleep 4; {new}\n");
     let old = format!("* * * * * sleep 2; {dir}/release --once-per 1m {job}\n");
     let hosts = [("one", &new), ("two", &new), ("old", &old)].map(|(host, lines)| {
-        let settings = format!("REDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\n", server.tcp_url());
+        let settings =
+            format!("REDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\n", server.tcp_url());
         job_dir.script(&format!("{host}daemon"), &(settings + lines));
-        let args = ["--mount", "--uts", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
-        let run =
-            Run::of("unshare", args.map(Into::into).into_iter().chain([job_dir.path().into(), cron.clone()]));
+        let args = [
+            "--mount",
+            "--uts",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "sh",
+            "-c",
+            ISOLATED_CRON,
+            "sh",
+        ];
+        let run = Run::of(
+            "unshare",
+            args.map(Into::into).into_iter().chain([job_dir.path().into(), cron.clone()]),
+        );
         (host, run.env("HOST", host).env("USERS", "daemon").in_dir(job_dir.path()).spawn())
     });
     // The host and the minute of each such line in the log.
@@ -107,18 +144,29 @@ fn three_hosts_complete_one_run_a_tick_though_one_is_old_and_one_dies_under_its_
     };
     let runs_on_a_new_host =
         || logged("began").get(2..).and_then(<[_]>::last).is_some_and(|(host, _)| host != "old");
-    wait_until("a new host runs the third or fourth tick", Duration::from_secs(320), runs_on_a_new_host);
+    wait_until(
+        "a new host runs the third or fourth tick",
+        Duration::from_secs(320),
+        runs_on_a_new_host,
+    );
     let (victim, _) = logged("began").pop().expect("a run");
     stays("the job runs", Duration::from_secs(1), || server.redis.exists("report"));
     hosts.iter().find(|(host, _)| *host == victim).expect("a host").1.signal(SIGKILL);
     wait_until("all ticks are done", Duration::from_secs(600), || logged("ended").len() >= MINUTES);
-    stays("the last tick is not repeated", Duration::from_secs(10), || logged("began").len() == MINUTES + 1);
+    stays("the last tick is not repeated", Duration::from_secs(10), || {
+        logged("began").len() == MINUTES + 1
+    });
 
-    let history =
-        Run::of(program, ["status", "--url", &server.url(), "--history", "report"]).finish().stdout_text();
+    let history = Run::of(program, ["status", "--url", &server.url(), "--history", "report"])
+        .finish()
+        .stdout_text();
     println!("{}\n{history}", job_dir.read("log"));
     let (winners, minutes): (BTreeSet<String>, Vec<u64>) = logged("ended").into_iter().unzip();
-    assert_eq!(minutes, (minutes[0]..).take(MINUTES).collect::<Vec<_>>(), "one completed run a tick");
+    assert_eq!(
+        minutes,
+        (minutes[0]..).take(MINUTES).collect::<Vec<_>>(),
+        "one completed run a tick"
+    );
     assert!(winners.contains("old") && winners.len() > 1, "{winners:?}");
     let unfinished: Vec<&str> = history.lines().filter(|line| line.contains("no end")).collect();
     assert!(unfinished.len() == 1 && unfinished[0].contains(&victim), "{history}");

@@ -33,19 +33,27 @@ fn await_lines(log: &Path, parts: &[&str]) {
 fn it_tells_of_a_wait_for_a_busy_lock_a_renewal_a_signal_and_the_end() {
     let server = Server::start();
     let holder = holding(&server, &[]);
-    let mut run = sh(&server, &["-q", "--ttl", "6s"], SLEEPS).env(VARIABLE, log_of(&server)).spawn();
+    let mut run =
+        sh(&server, &["-q", "--ttl", "6s"], SLEEPS).env(VARIABLE, log_of(&server)).spawn();
     let holder_pid = format!("pid {}), we are number 1 in the wait queue", holder.pid());
     await_lines(&log_of(&server), &["script acquire to ", "reply 'busy' after ", &holder_pid]);
     holder.signal(SIGTERM);
-    await_lines(&log_of(&server), &["granted", "starting the job", "script extend to ", "the lock is ours"]);
+    await_lines(
+        &log_of(&server),
+        &["granted", "starting the job", "script extend to ", "the lock is ours"],
+    );
     run.signal(SIGTERM);
     run.finish().any_output().expect_signal(SIGTERM);
-    await_lines(&log_of(&server), &["received SIGTERM", "Over(", "script release_and_record", "ends with"]);
+    await_lines(
+        &log_of(&server),
+        &["received SIGTERM", "Over(", "script release_and_record", "ends with"],
+    );
     let text = fs::read_to_string(log_of(&server)).expect("the log");
     for line in text.lines() {
         let (time, rest) = line.split_once(' ').expect("a time");
         assert!(
-            time.parse::<jiff::Timestamp>().is_ok() && rest.starts_with(&format!("[{}] ", run.pid())),
+            time.parse::<jiff::Timestamp>().is_ok()
+                && rest.starts_with(&format!("[{}] ", run.pid())),
             "{line}"
         );
     }
@@ -56,9 +64,13 @@ fn it_names_the_hung_server_among_three() {
     let servers = [(); 3].map(|()| Server::start());
     servers[2].pause();
     let urls = servers.each_ref().map(Server::url).join(" ");
-    let status = Run::without_url(["status", "--url", &urls, KEY]).env(VARIABLE, log_of(&servers[0]));
+    let status =
+        Run::without_url(["status", "--url", &urls, KEY]).env(VARIABLE, log_of(&servers[0]));
     status.finish().any_output().expect_status(1);
-    await_lines(&log_of(&servers[0]), &[&format!("{}: failed (timed out", servers[2].socket().display())]);
+    await_lines(
+        &log_of(&servers[0]),
+        &[&format!("{}: failed (timed out", servers[2].socket().display())],
+    );
 }
 
 #[test]
@@ -68,7 +80,10 @@ fn it_shows_a_slow_name_lookup() {
         let url = format!("{}:{}", dns::SLOW_NAME, server.port());
         let run = sh(&server, &["--url", &url, "--connect-timeout", "20s"], "true");
         run.env(VARIABLE, log_of(&server)).finish().expect_status(0);
-        await_lines(&log_of(&server), &["looking up the address of redis.test", "the address of redis.test"]);
+        await_lines(
+            &log_of(&server),
+            &["looking up the address of redis.test", "the address of redis.test"],
+        );
     });
 }
 
@@ -89,7 +104,8 @@ fn it_shows_no_password_no_argument_and_no_token() {
         ! redlock-run -n -k job -- env private-argument && redlock-run status && redlock-run check -k job
         redlock-run stop job; redlock-run release --token "$token" job
         REDLOCK_RUN_URL=${REDLOCK_RUN_URL}wrong redlock-run -k job true"#;
-    let run = Run::of("sh", ["-c", script]).env("REDLOCK_RUN_URL", url).env(VARIABLE, log_of(&server));
+    let run =
+        Run::of("sh", ["-c", script]).env("REDLOCK_RUN_URL", url).env(VARIABLE, log_of(&server));
     let outcome = run.finish();
     let text = fs::read_to_string(log_of(&server)).expect("the log");
     let stdout = outcome.stdout_text();
@@ -122,7 +138,8 @@ fn it_can_go_to_standard_error() {
     run.finish().stdout("ran\n").stderr_contains("reply 'taken'").expect_status(0);
 }
 
-/// The job keeps its lock through two renewals, and the guard still releases it after the wrapper is killed.
+/// The job keeps its lock through two renewals, and the guard still releases it after the wrapper
+/// is killed.
 #[track_caller]
 fn assert_harmless(server: &Server, log: &Path, reason: &str) {
     let mut run = sh(server, &["--ttl", "6s"], SLEEPS).env(VARIABLE, log).spawn();
@@ -130,7 +147,8 @@ fn assert_harmless(server: &Server, log: &Path, reason: &str) {
     await_renewal(server);
     await_renewal(server);
     run.wait_for_stderr(reason);
-    let warning = format!("redlock-run: cannot write the debug log '{}': {reason}; ", log.display());
+    let warning =
+        format!("redlock-run: cannot write the debug log '{}': {reason}; ", log.display());
     assert_eq!(run.stderr_so_far(), format!("{warning}correct or unset {VARIABLE}\n"));
     assert!(!job.is_dead());
     run.signal(SIGKILL);
@@ -162,7 +180,8 @@ fn a_fifo_that_nobody_has_opened_does_not_cost_the_job_its_lock() {
 fn a_full_fifo_does_not_cost_the_job_its_lock() {
     let server = Server::start();
     let path = fifo(&server);
-    let never_read = fs::File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&path);
+    let never_read =
+        fs::File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(&path);
     let never_read = never_read.expect("the FIFO");
     while nix::unistd::write(&never_read, &[0; 4096]).is_ok() {}
     assert_harmless(&server, &path, "timed out");

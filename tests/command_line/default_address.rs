@@ -1,4 +1,5 @@
-//! Without a configured address, a run uses the Redis on its own host, which other hosts do not share.
+//! Without a configured address, a run uses the Redis on its own host, which other hosts do not
+//! share.
 
 use std::fs;
 use std::path::Path;
@@ -56,7 +57,8 @@ fn acquire_status_and_release_warn_too() {
     });
 }
 
-/// sudo may have dropped the caller's `REDLOCK_RUN_URL`. The run would then lock on the wrong server.
+/// sudo may have dropped the caller's `REDLOCK_RUN_URL`. The run would then lock on the wrong
+/// server.
 #[test]
 fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
     if !host::possible() {
@@ -64,9 +66,13 @@ fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
     }
     host::on_another_host(|| {
         let redis = local_redis();
-        let run = |args: &[&str]| Run::without_url([args, &["--key", KEY, "--", "echo", "ran"]].concat());
+        let run =
+            |args: &[&str]| Run::without_url([args, &["--key", KEY, "--", "echo", "ran"]].concat());
         let refused = |run: Run, hint: &str| {
-            run.finish().stderr_contains("no Redis URL is set").stderr_contains(hint).expect_status(78);
+            run.finish()
+                .stderr_contains("no Redis URL is set")
+                .stderr_contains(hint)
+                .expect_status(78);
         };
         for name in ["SUDO_USER", "SUDO_COMMAND", "DOAS_USER"] {
             let hint = if name == "DOAS_USER" {
@@ -82,9 +88,13 @@ fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
         if !tools::root() {
             return;
         }
-        let line = format!("REDLOCK_RUN_CONFIG=/dev/null {} --key {KEY} -- echo ran", scratch::program());
+        let line =
+            format!("REDLOCK_RUN_CONFIG=/dev/null {} --key {KEY} -- echo ran", scratch::program());
         let su = |login: &[&str]| Run::of("su", [login, &["root", "-c", &line]].concat());
-        refused(su(&["-"]).env("REDLOCK_RUN_URL", redis.url()), "su --whitelist-environment=REDLOCK_RUN_URL");
+        refused(
+            su(&["-"]).env("REDLOCK_RUN_URL", redis.url()),
+            "su --whitelist-environment=REDLOCK_RUN_URL",
+        );
         // Without `-`, su keeps the environment.
         ran(su(&[]).env("REDLOCK_RUN_URL", redis.url()));
         su(&[]).finish().stdout("ran\n").stderr(WARNING).expect_status(0);
@@ -100,8 +110,9 @@ fn crontab_line(job: &Path) -> String {
     format!("redlock-run {options}{}", job.display())
 }
 
-/// Runs the README's crontab line on two hosts at once, each with a local Redis. `SHARED` in `settings` stands for the
-/// address of a Redis that both can reach. Returns the outcomes and how many times the job ran.
+/// Runs the README's crontab line on two hosts at once, each with a local Redis. `SHARED` in
+/// `settings` stands for the address of a Redis that both can reach. Returns the outcomes and how
+/// many times the job ran.
 fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
     let shared = Server::start();
     let dir = JobDir::new();
@@ -111,7 +122,8 @@ fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {
     dir.script("settings", &settings.replace("SHARED", &shared.url()));
     let (line, zone) = (crontab_line(&job), crate::support::jobs::zone_at_three());
     let cron = || {
-        let run = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_CONFIG", dir.path().join("settings"));
+        let run =
+            Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_CONFIG", dir.path().join("settings"));
         run.env("TZ", &zone).in_dir(dir.path()).spawn()
     };
     let jobs = || fs::read_to_string(dir.path().join("jobs")).unwrap_or_default().lines().count();

@@ -1,4 +1,5 @@
-//! Runs every command in the documentation, and checks that links work and the reference is complete.
+//! Runs every command in the documentation, and checks that links work and the reference is
+//! complete.
 
 mod messages;
 mod moving;
@@ -45,7 +46,8 @@ const STUBS: [&str; 24] = [
     "restart-worker",
 ];
 
-/// Stand-ins for programs that may not be installed, and that must run a command or print something.
+/// Stand-ins for programs that may not be installed, and that must run a command or print
+/// something.
 const STAND_INS: [(&str, &str); 4] = [
     ("git", "echo 1798125124"),
     ("sudo", "exec \"$@\""),
@@ -92,9 +94,11 @@ const PROCEDURES: [(&str, &str); 8] = [
 fn pages() -> Vec<(PathBuf, String)> {
     let docs = fs::read_dir(Path::new(HOME).join("docs")).expect("docs/");
     let docs = docs.map(|entry| entry.expect("a file").path());
-    let others =
-        ["README.md", "CONTRIBUTING.md", "examples/README.md"].map(|file| Path::new(HOME).join(file));
-    let pages = docs.chain(others).filter(|path| path.extension().is_some_and(|extension| extension == "md"));
+    let others = ["README.md", "CONTRIBUTING.md", "examples/README.md"]
+        .map(|file| Path::new(HOME).join(file));
+    let pages = docs
+        .chain(others)
+        .filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     pages.map(|path| (path.clone(), fs::read_to_string(path).expect("a page"))).collect()
 }
 
@@ -120,7 +124,10 @@ impl Reader {
         put("bin/make", &format!("#!/bin/sh\nexec /usr/bin/make -n -C {HOME} \"$@\" >/dev/null\n"));
         put(
             "bin/redis-cli",
-            &format!("#!/bin/sh\nexec /usr/bin/redis-cli -s {} \"$@\"\n", server.socket().display()),
+            &format!(
+                "#!/bin/sh\nexec /usr/bin/redis-cli -s {} \"$@\"\n",
+                server.socket().display()
+            ),
         );
         // A job that has run before.
         server.redis.send(&["SET", "prod-web:fence", "1798226275225092", "EX", "600"]);
@@ -139,14 +146,20 @@ impl Reader {
 
     fn shell(&self, lines: &str) -> Run {
         let url = self.server.tcp_url();
-        let mut lines = lines.replace("sleep 600", "nap 600").replace("pgrep -x sleep", "pgrep -x nap");
+        let mut lines =
+            lines.replace("sleep 600", "nap 600").replace("pgrep -x sleep", "pgrep -x nap");
         lines = lines.replace("--splay 30s", "--splay 1s");
         for name in ["redis1", "redis2", "redis3"] {
             // There is only one server, so it replaces all three addresses.
-            lines =
-                lines.replace(&format!("--url {name} "), if name == "redis1" { "--url $URL " } else { "" });
+            lines = lines.replace(
+                &format!("--url {name} "),
+                if name == "redis1" { "--url $URL " } else { "" },
+            );
         }
-        let run = Run::of("bash", ["-c", &format!("PATH={}/bin:$PATH\n{lines}", self.dir.path().display())]);
+        let run = Run::of(
+            "bash",
+            ["-c", &format!("PATH={}/bin:$PATH\n{lines}", self.dir.path().display())],
+        );
         run.env("REDLOCK_RUN_URL", &url)
             .env("URL", &url)
             .env("TZ", &self.zone)
@@ -173,7 +186,9 @@ fn every_command_works_when_pasted() {
     for (file, text) in pages() {
         for (kind, lines) in blocks(&text).into_iter().filter(|block| !procedures.contains(block)) {
             // `tutorial` and `messages` check these blocks.
-            if lines.starts_with("# terminal ") || (kind == "text" && file.ends_with("troubleshooting.md")) {
+            if lines.starts_with("# terminal ")
+                || (kind == "text" && file.ends_with("troubleshooting.md"))
+            {
                 continue;
             }
             let reader = Reader::new();
@@ -191,7 +206,9 @@ fn every_command_works_when_pasted() {
                 "python" => check_python_block(&reader, &lines),
                 "" => {
                     for line in lines.lines().filter(|line| line.starts_with("ACL ")) {
-                        if line.contains("%R~") && !Flavour::Redis7.needed_to("have a user who only reads") {
+                        if line.contains("%R~")
+                            && !Flavour::Redis7.needed_to("have a user who only reads")
+                        {
                             continue;
                         }
                         reader.server.redis.send(&line.split_whitespace().collect::<Vec<_>>());
@@ -207,15 +224,20 @@ fn check_console_block(reader: &Reader, lines: &str) {
     for command in lines.lines().filter_map(|line| line.strip_prefix("$ ")) {
         let outcome = reader.run(command);
         let expected: &[i32] = if lines.contains("its time limit") { &[124] } else { &[0, 1] };
-        outcome.check(outcome.code().is_some_and(|code| expected.contains(&code)), "a command that works");
+        outcome.check(
+            outcome.code().is_some_and(|code| expected.contains(&code)),
+            "a command that works",
+        );
         let _ = outcome.any_output();
     }
 }
 
 /// The excerpt must be a part of an example that `use_cases` runs, without its comments.
 fn check_workflow_excerpt(lines: &str) {
-    let examples = page("examples/github/several-steps.yml") + &page("examples/gitlab/several-steps.yml");
-    let code: Vec<&str> = examples.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+    let examples =
+        page("examples/github/several-steps.yml") + &page("examples/gitlab/several-steps.yml");
+    let code: Vec<&str> =
+        examples.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
     assert!(code.join("\n").contains(lines.trim_end()), "{lines}");
 }
 
@@ -243,26 +265,30 @@ fn check_shell_block(reader: &Reader, lines: &str) {
     outcome.any_output().expect_status(status);
 }
 
-/// Runs a crontab entry twice, as two hosts would. With `--schedule` the job must run once. There must be no output,
-/// because cron would mail it.
+/// Runs a crontab entry twice, as two hosts would. With `--schedule` the job must run once. There
+/// must be no output, because cron would mail it.
 fn check_crontab_entry(reader: &Reader, entry: &str) {
     let command = entry.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
     if !command.contains("--schedule") {
         // A monitoring entry: it needs successful scheduled runs to report on.
-        let runs =
-            "for key in nightly report; do redlock-run --schedule '0 3 * * *' --key $key -- true; done";
+        let runs = "for key in nightly report; do redlock-run --schedule '0 3 * * *' --key $key -- true; done";
         reader.run(runs).any_output().expect_status(0);
     }
     for _ in 0..2 {
         reader.run(&command).expect_status(0);
     }
     let calls = reader.calls();
-    assert_eq!(calls.len(), if command.contains("--schedule") { 1 } else { 2 }, "{command}: {calls:?}");
+    assert_eq!(
+        calls.len(),
+        if command.contains("--schedule") { 1 } else { 2 },
+        "{command}: {calls:?}"
+    );
     assert!(command.contains(&calls[0]), "{command}: {calls:?}");
 }
 
 fn check_settings_block(reader: &Reader, lines: &str) {
-    let settings = lines.replace("redis.example.com:6379", &format!("127.0.0.1:{}", reader.server.port()));
+    let settings =
+        lines.replace("redis.example.com:6379", &format!("127.0.0.1:{}", reader.server.port()));
     reader.dir.script("settings", &settings);
     let run = Run::without_url(["--key", "job", "echo", "ran"]);
     let run = run.env("REDLOCK_RUN_CONFIG", reader.dir.path().join("settings"));
@@ -283,7 +309,8 @@ fn no_relative_link_is_broken() {
 pub(crate) fn links_lead_somewhere(pages: impl IntoIterator<Item = PathBuf>) {
     for file in pages {
         let text = fs::read_to_string(&file).expect("a page");
-        let links = text.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(link, _)| link);
+        let links =
+            text.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(link, _)| link);
         for link in links.filter(|link| !link.starts_with("https://")) {
             let (path, heading) = link.split_once('#').unwrap_or((link, ""));
             let target = if path.is_empty() { file.clone() } else { file.with_file_name(path) };
@@ -298,7 +325,8 @@ pub(crate) fn links_lead_somewhere(pages: impl IntoIterator<Item = PathBuf>) {
     }
 }
 
-/// The reference must cover the options in `--help`, the variables in the manual page, and the exit codes.
+/// The reference must cover the options in `--help`, the variables in the manual page, and the exit
+/// codes.
 #[test]
 fn every_option_variable_and_status_is_documented() {
     let printed = |args: &[&str]| {
@@ -309,8 +337,9 @@ fn every_option_variable_and_status_is_documented() {
     };
     let options = page("docs/options.md") + &page("docs/configuration.md");
     // Strip the roff font escapes.
-    let manual =
-        ["\\fR", "\\fB", "\\fI"].iter().fold(printed(&["man"]), |text, font| text.replace(font, " "));
+    let manual = ["\\fR", "\\fB", "\\fI"]
+        .iter()
+        .fold(printed(&["man"]), |text, font| text.replace(font, " "));
     let (help, manual) = (printed(&["--help"]), manual.replace('\\', ""));
     let is_word_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let words = |text: &str| -> Vec<String> {
@@ -318,14 +347,17 @@ fn every_option_variable_and_status_is_documented() {
     };
     let known = words(&options);
     let defined = help.lines().map(str::trim_start).filter(|line| line.starts_with('-'));
-    let named =
-        defined.flat_map(|line| words(line).into_iter().filter(|word| word.starts_with("--")).take(1));
+    let named = defined
+        .flat_map(|line| words(line).into_iter().filter(|word| word.starts_with("--")).take(1));
     let variables = words(&manual).into_iter().filter(|word| word.starts_with("REDLOCK_RUN_"));
     let all: Vec<String> =
         named.filter(|word| word != "--help" && word != "--version").chain(variables).collect();
     assert!(all.len() > 40, "{all:?}");
     for word in all {
-        assert!(known.contains(&word), "neither docs/options.md nor docs/configuration.md explains {word}");
+        assert!(
+            known.contains(&word),
+            "neither docs/options.md nor docs/configuration.md explains {word}"
+        );
     }
     let exit_codes = page("docs/exit-codes.md");
     for status in [64, 69, 70, 71, 75, 76, 77, 78, 79, 124, 126, 127] {
@@ -336,7 +368,8 @@ fn every_option_variable_and_status_is_documented() {
 #[test]
 fn the_readme_links_to_every_page() {
     let readme = page("README.md");
-    for (file, _) in pages().iter().filter(|(file, _)| file.parent().is_some_and(|dir| dir.ends_with("docs")))
+    for (file, _) in
+        pages().iter().filter(|(file, _)| file.parent().is_some_and(|dir| dir.ends_with("docs")))
     {
         let name = file.file_name().expect("a name").to_string_lossy();
         assert!(readme.contains(&format!("(docs/{name})")), "{name}");
@@ -347,7 +380,9 @@ fn the_readme_links_to_every_page() {
 fn every_table_has_a_header() {
     for (file, text) in pages() {
         let lines: Vec<&str> = text.lines().collect();
-        for header in lines.windows(2).filter(|pair| pair[1].starts_with("|---")).map(|pair| pair[0]) {
+        for header in
+            lines.windows(2).filter(|pair| pair[1].starts_with("|---")).map(|pair| pair[0])
+        {
             // The corner of a comparison may be empty.
             assert!(!header.ends_with("| |"), "{}: {header}", file.display());
         }
@@ -362,8 +397,10 @@ fn every_member_of_the_json_and_every_metric_is_documented() {
         redlock-run -k b --slots 2 -c 'kill -9 $$'
         redlock-run -k a -c 'redlock-run status --json --failed; redlock-run status --json --history; redlock-run status --metrics'
         redlock-run check --json";
-    let printed = Run::of("sh", ["-c", script]).env("REDLOCK_RUN_URL", server.url()).finish().stdout_text();
-    let (objects, metrics): (Vec<&str>, Vec<&str>) = printed.lines().partition(|line| line.starts_with('{'));
+    let printed =
+        Run::of("sh", ["-c", script]).env("REDLOCK_RUN_URL", server.url()).finish().stdout_text();
+    let (objects, metrics): (Vec<&str>, Vec<&str>) =
+        printed.lines().partition(|line| line.starts_with('{'));
     let mut objects: Vec<serde_json::Value> =
         objects.iter().map(|line| line.parse().expect("JSON")).collect();
     let is_in = |path: &str, name: &str| page(path).contains(&format!("`{name}`"));
@@ -374,7 +411,9 @@ fn every_member_of_the_json_and_every_metric_is_documented() {
             objects.push(value.clone());
         }
     }
-    for name in metrics.iter().filter_map(|line| line.strip_prefix("redlock_run_")?.split('{').next()) {
+    for name in
+        metrics.iter().filter_map(|line| line.strip_prefix("redlock_run_")?.split('{').next())
+    {
         assert!(is_in("docs/monitoring.md", name), "docs/monitoring.md lacks {name}");
     }
 }

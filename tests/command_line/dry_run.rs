@@ -20,24 +20,30 @@ enum Does {
     Fails(i32),
 }
 
-/// Servers, and a directory with the program `./job`. It leaves the file `ran`, and exits with `$CODE`.
+/// Servers, and a directory with the program `./job`. It leaves the file `ran`, and exits with
+/// `$CODE`.
 struct Scene {
     dir: JobDir,
     servers: Vec<Server>,
     variables: Vec<(&'static str, String)>,
 }
 
-/// The value of each key and whether it expires, and the number of changes that the server has counted.
+/// The value of each key and whether it expires, and the number of changes that the server has
+/// counted.
 type Data = (BTreeMap<String, (Vec<u8>, i64)>, Option<String>);
 
 fn data(server: &Server) -> Data {
     let keys: Vec<String> = server.redis.query(&["KEYS", "*"]);
-    let entry =
-        |key: String| (key.clone(), (server.redis.query(&["DUMP", &key]), server.redis.pttl(&key).signum()));
+    let entry = |key: String| {
+        (key.clone(), (server.redis.query(&["DUMP", &key]), server.redis.pttl(&key).signum()))
+    };
     let info: String = server.redis.query(&["INFO", "persistence"]);
     let changes = info.lines().find(|line| line.starts_with("rdb_changes_since_last_save"));
     // A wake-up expires by itself within a second.
-    (keys.into_iter().filter(|key| !key.contains(":wake")).map(entry).collect(), changes.map(str::to_owned))
+    (
+        keys.into_iter().filter(|key| !key.contains(":wake")).map(entry).collect(),
+        changes.map(str::to_owned),
+    )
 }
 
 impl Scene {
@@ -47,7 +53,11 @@ impl Scene {
 
     fn on(servers: Vec<Server>) -> Self {
         let dir = JobDir::new();
-        write_executable(&dir.path().join("job"), "#!/bin/sh\necho yes >ran\nexit ${CODE:-0}\n", 0o755);
+        write_executable(
+            &dir.path().join("job"),
+            "#!/bin/sh\necho yes >ran\nexit ${CODE:-0}\n",
+            0o755,
+        );
         let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
         Self { dir, servers, variables: vec![("REDLOCK_RUN_URL", urls), ("TZ", zone_at_three())] }
     }
@@ -72,7 +82,8 @@ impl Scene {
         outcome
     }
 
-    /// Asserts that the dry run announces `does` for this `reason`, and that the real run then does it.
+    /// Asserts that the dry run announces `does` for this `reason`, and that the real run then does
+    /// it.
     #[track_caller]
     fn compare(&self, line: &str, does: Does, reason: &str) {
         let dry = self.dry_run(line);
@@ -130,7 +141,11 @@ fn a_tick_that_is_open_done_or_failed() {
         scene.prepare("-k c --schedule NIGHTLY ./job");
         scene.compare("-k c --schedule NIGHTLY ./job", Skips(75), ", and failed");
         scene.prepare("acquire --ttl 1h d");
-        scene.compare("-k d --schedule NIGHTLY ./job", Waits, "only if no other run completes this tick");
+        scene.compare(
+            "-k d --schedule NIGHTLY ./job",
+            Waits,
+            "only if no other run completes this tick",
+        );
     }
 }
 
@@ -165,9 +180,16 @@ fn a_wrong_password_a_replica_and_a_missing_server() {
     scene.servers[0].redis.send(&["RPUSH", "list", "data"]);
     scene.compare("-k list ./job", Fails(76), "list");
     let master = Server::start_on_port(&["--repl-diskless-sync-delay", "600"]);
-    let replica =
-        Scene::on(vec![Server::start_with(&["--replicaof", "127.0.0.1", &master.port().to_string()])]);
-    replica.dry_run("-k job -n ./job").stderr_contains("this is a replica").any_output().expect_status(69);
+    let replica = Scene::on(vec![Server::start_with(&[
+        "--replicaof",
+        "127.0.0.1",
+        &master.port().to_string(),
+    ])]);
+    replica
+        .dry_run("-k job -n ./job")
+        .stderr_contains("this is a replica")
+        .any_output()
+        .expect_status(69);
     replica.run("-k job -n ./job").finish().stderr_contains("this is a replica").expect_status(69);
     scene.compare("-u unix:///no/such/socket -k job -n ./job", Fails(69), "cannot reach Redis");
 }
@@ -181,7 +203,11 @@ fn under_the_token_of_acquire() {
         scene.compare("-k job --standby ./job", Fails(78), "--standby cannot wait");
         scene.variables.pop();
         scene.prepare(&format!("release --token {token} job"));
-        scene.compare(&format!("-k job --token {token} ./job"), Fails(79), "not held with this token");
+        scene.compare(
+            &format!("-k job --token {token} ./job"),
+            Fails(79),
+            "not held with this token",
+        );
     }
 }
 
@@ -252,7 +278,9 @@ fn behind_the_expired_entry_of_a_dead_waiter() {
 
 #[test]
 fn it_names_the_zone_of_the_host_as_status_does() {
-    let Ok(zone) = fs::read_link("/etc/localtime") else { return skip("/etc/localtime is no link") };
+    let Ok(zone) = fs::read_link("/etc/localtime") else {
+        return skip("/etc/localtime is no link");
+    };
     let Some((_, name)) = zone.to_str().and_then(|path| path.rsplit_once("zoneinfo/")) else {
         return skip("/etc/localtime does not lead into the zone data");
     };
@@ -275,7 +303,8 @@ fn a_run_that_a_waiting_pause_lets_pass() {
     pause.wait_for_stderr("waiting for job");
     pause.signal(SIGSTOP);
     let paused = scene.servers[0].redis.get("inner");
-    let lock: serde_json::Value = scene.servers[0].redis.get("job").expect("a lock").parse().expect("JSON");
+    let lock: serde_json::Value =
+        scene.servers[0].redis.get("job").expect("a lock").parse().expect("JSON");
     scene.variables.push(("REDLOCK_RUN_HELD", lock["token"].as_str().expect("a token").into()));
     scene.run("--dry-run -k inner -n ./job").finish().stdout_contains("would run").expect_status(0);
     assert!(paused.is_some() && scene.servers[0].redis.get("inner") == paused);
@@ -316,14 +345,20 @@ fn it_shows_the_server_the_program_and_four_ticks_and_skips_the_delay() {
     ];
     let outcome = Run::on(&scene.servers[0], words).in_dir(scene.dir.path()).finish();
     let text = outcome.stdout_text();
-    let year: u32 = text.split_once("Tick: ").and_then(|(_, rest)| rest[..4].parse().ok()).expect(&text);
+    let year: u32 =
+        text.split_once("Tick: ").and_then(|(_, rest)| rest[..4].parse().ok()).expect(&text);
     let [this, first, second, third] =
         [0, 1, 2, 3].map(|more| format!("{}-01-01T12:00:00+09:00 (Asia/Tokyo)", year + more));
     assert!(!text.contains("SECRET"));
     outcome
-        .stdout_contains(&format!("  Redis: {} (database 0)\n", scene.servers[0].socket().display()))
+        .stdout_contains(&format!(
+            "  Redis: {} (database 0)\n",
+            scene.servers[0].socket().display()
+        ))
         .stdout_contains(&format!("Program: {}/job\n   Tick: {this}", scene.dir.path().display()))
-        .stdout_contains(&format!("   Next: {first}\n         {second}\n         {third}\n Result: "))
+        .stdout_contains(&format!(
+            "   Next: {first}\n         {second}\n         {third}\n Result: "
+        ))
         .stdout_contains("would run, after a random delay of up to ")
         .expect_status(0);
 }

@@ -3,10 +3,14 @@
 use crate::support::jobs::write_executable;
 use crate::support::{Outcome, Run, Server};
 
-/// Runs a shell command with at most 2 GB of memory and 10 s of CPU time, so that a regression harms no other test.
+/// Runs a shell command with at most 2 GB of memory and 10 s of CPU time, so that a regression
+/// harms no other test.
 fn limited(server: &Server, line: &str) -> Outcome {
     let script = format!("ulimit -v 2000000; ulimit -t 10; export TZDIR=$PWD; {line}");
-    Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", server.url()).in_dir(server.dir()).finish()
+    Run::of("sh", ["-c", &script])
+        .env("REDLOCK_RUN_URL", server.url())
+        .in_dir(server.dir())
+        .finish()
 }
 
 #[test]
@@ -61,7 +65,8 @@ fn an_endless_list_of_addresses_is_refused() {
 #[test]
 fn check_reads_only_the_beginning_of_what_another_copy_prints_as_its_version() {
     let server = Server::start();
-    let script = "#!/bin/sh\necho redlock-run 0.0.1; head -c 1000000 /dev/zero && touch all-was-read\n";
+    let script =
+        "#!/bin/sh\necho redlock-run 0.0.1; head -c 1000000 /dev/zero && touch all-was-read\n";
     write_executable(&server.dir().join("redlock-run"), script, 0o755);
     let outcome = limited(&server, "PATH=$PATH:$PWD redlock-run check");
     outcome.stdout_contains("is version 0.0.1").expect_status(1);

@@ -20,8 +20,9 @@ fn verbose_names_a_dead_or_hung_server_of_three_once() {
     let urls = servers.each_ref().map(Server::url).join(" ");
     let name = servers[1].socket().display().to_string();
     let expect_named = || {
-        let run =
-            |option| Run::without_url([option, "-k", KEY, "true"]).env("REDLOCK_RUN_URL", &urls).finish();
+        let run = |option| {
+            Run::without_url([option, "-k", KEY, "true"]).env("REDLOCK_RUN_URL", &urls).finish()
+        };
         let outcome = run("-v");
         outcome.check(outcome.stderr_text().matches(&name).count() == 1, "the server's name, once");
         outcome.any_output().expect_status(0);

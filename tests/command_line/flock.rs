@@ -19,7 +19,12 @@ fn a_line_in_flocks_form_is_answered_with_the_same_line_corrected() {
     let long = "x".repeat(300);
     for (line, corrected, left_out, prints) in [
         ("-n /run/lock/x echo 'a  b' c", "-n --key /run/lock/x -- echo …", "'a  b' c", "a  b c"),
-        ("-w 10 /tmp/x.lock -c 'echo a | cat'", "-w 10 --key /tmp/x.lock -c '…'", "echo a | cat", "a"),
+        (
+            "-w 10 /tmp/x.lock -c 'echo a | cat'",
+            "-w 10 --key /tmp/x.lock -c '…'",
+            "echo a | cat",
+            "a",
+        ),
         ("-xn -E 0 \"a';b\" echo", r"-xn -E 0 --key 'a'\'';b' -- echo", "", ""),
         ("-s /run/lock/x echo -k", "-s --key /run/lock/x -- echo …", "-k", "-k"),
         ("-- /tmp echo a", "--key /tmp -- echo …", "a", "a"),
@@ -58,7 +63,10 @@ fn a_socket_behind_the_option_for_readers_is_taken_for_neither_a_lock_file_nor_a
     let server = Server::start();
     let socket = server.socket().display().to_string();
     for line in [["-s", &socket, "-k", KEY, "true"], ["-k", KEY, "-s", &socket, "true"]] {
-        Run::on(&server, line).finish().stderr_contains("did you mean --url PATH?").expect_status(64);
+        Run::on(&server, line)
+            .finish()
+            .stderr_contains("did you mean --url PATH?")
+            .expect_status(64);
     }
 }
 

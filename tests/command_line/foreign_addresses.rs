@@ -17,7 +17,10 @@ fn a_list_or_a_sentinel_url_is_answered_with_the_corrected_options() {
             "redis://:S3cret@127.0.0.1:1;redis://:S3cret@127.0.0.1:2",
             "write --url redis://:PASSWORD@127.0.0.1:1 --url redis://:PASSWORD@127.0.0.1:2, ",
         ),
-        ("rediss://127.0.0.1:1,127.0.0.1:2/3", "--url rediss://127.0.0.1:1/3 --url rediss://127.0.0.1:2/3, "),
+        (
+            "rediss://127.0.0.1:1,127.0.0.1:2/3",
+            "--url rediss://127.0.0.1:1/3 --url rediss://127.0.0.1:2/3, ",
+        ),
         (
             "redis+sentinel://:S3cret@127.0.0.1:1,127.0.0.2/mymaster/0",
             "write --url 127.0.0.1:1 --url 127.0.0.2:26379 --sentinel mymaster; give the master's password",
@@ -31,7 +34,8 @@ fn a_list_or_a_sentinel_url_is_answered_with_the_corrected_options() {
         // These commas are part of a password.
         ("redis://S3cret:1,S3cret,x@127.0.0.1:port", "as in redis://:PASSWORD@host"),
     ] {
-        let outcome = Run::without_url(["--url", url, "-n", "--key", "job", "echo", "ran"]).finish();
+        let outcome =
+            Run::without_url(["--url", url, "-n", "--key", "job", "echo", "ran"]).finish();
         outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");
         outcome.stderr_contains(hint).expect_status(64);
     }
@@ -45,7 +49,8 @@ fn a_parameter_is_accepted_if_it_asks_for_what_is_done_anyway() {
     let ((_tls_server, secure), server) = (files.server("ecdsa", &[]), Server::start_on_port(&[]));
     let plain = server.tcp_url();
     let run = |url: &str, query: &str| {
-        let run = Run::without_url(["--key", "job", "echo", "ran"]).env("REDIS_URL", format!("{url}{query}"));
+        let run = Run::without_url(["--key", "job", "echo", "ran"])
+            .env("REDIS_URL", format!("{url}{query}"));
         run.env("REDLOCK_RUN_CACERT", files.file("ca.crt")).finish()
     };
     for (url, query) in [
@@ -74,9 +79,11 @@ fn pem_files_may_be_indented_or_joined() {
     let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &["--tls-auth-clients", "yes"]);
     let read = |name| fs::read_to_string(files.file(name)).expect("a file");
-    let (authority, cert, key) = (files.file("saved-ca"), files.file("saved-cert"), files.file("saved-key"));
+    let (authority, cert, key) =
+        (files.file("saved-ca"), files.file("saved-cert"), files.file("saved-key"));
     for indent in ["    ", "\t", "\u{a0}", "\u{feff}"] {
-        let indented = |name| indent.to_owned() + &read(name).replace('\n', &format!(" \r\n{indent}"));
+        let indented =
+            |name| indent.to_owned() + &read(name).replace('\n', &format!(" \r\n{indent}"));
         fs::write(&authority, read("itself.crt") + &indented("ca.crt")).expect("a file");
         fs::write(&cert, indented("rsa.crt")).expect("a file");
         fs::write(&key, indented("rsa.key")).expect("a file");
@@ -142,16 +149,20 @@ fn a_sentinel_in_the_place_of_a_master_is_named_and_so_is_the_reverse() {
     }
     let checked = Run::without_url(["check", "--url", sentinel]).finish();
     checked.stdout_contains("this server is a Sentinel, which holds no locks").expect_status(77);
-    let corrected = ["--url", sentinel, "--sentinel", &format!("redis://{MASTER}/3"), "--key", "job", "true"];
+    let corrected =
+        ["--url", sentinel, "--sentinel", &format!("redis://{MASTER}/3"), "--key", "job", "true"];
     Run::without_url(corrected).finish().expect_status(0);
 }
 
 #[test]
 fn the_scheme_of_a_url_ignores_case() {
     let servers = [(); 2].map(|()| Server::start_on_port(&[]));
-    let run = |urls: &str| Run::without_url(["-n", "-u", urls, "-k", "job", "echo", "ran"]).finish();
-    let (tcp, unix) =
-        (servers[0].tcp_url().replace("redis:", "REDIS:"), servers[1].url().replace("unix:", "Unix:"));
+    let run =
+        |urls: &str| Run::without_url(["-n", "-u", urls, "-k", "job", "echo", "ran"]).finish();
+    let (tcp, unix) = (
+        servers[0].tcp_url().replace("redis:", "REDIS:"),
+        servers[1].url().replace("unix:", "Unix:"),
+    );
     for urls in [&tcp, &unix, &format!("{tcp},{unix}")] {
         run(urls).stdout("ran\n").expect_status(0);
     }

@@ -13,9 +13,12 @@ fn only_a_sure_redirection_of_bash_gets_a_warning() {
     }
     let server = Server::start();
     let run = |code| Run::on(&server, ["-q", "-k", KEY, "-c", code]).finish();
-    for code in
-        [r#"x="$(echo hi | sed "s/.*/<&>/")""#, "cat >/dev/null <<END\n&>\nEND", "x=${y:-&>}", "true;# &>"]
-    {
+    for code in [
+        r#"x="$(echo hi | sed "s/.*/<&>/")""#,
+        "cat >/dev/null <<END\n&>\nEND",
+        "x=${y:-&>}",
+        "true;# &>",
+    ] {
         run(code).stderr("").expect_status(0);
     }
     run(r#": "$(echo hi)" &>/dev/null; wait"#).stderr_contains("is dash").expect_status(0);
@@ -34,11 +37,19 @@ fn a_remark_in_a_pem_file_may_name_the_markers() {
             ("key", "PRIVATE KEY", String::new(), "rsa.key"),
         ] {
             let remark = format!("; from -----BEGIN {label}----- to -----END {label}-----\n");
-            let text = format!("{remark}{first}{indent}{}", read(file).replace('\n', &format!("\n{indent}")));
+            let text = format!(
+                "{remark}{first}{indent}{}",
+                read(file).replace('\n', &format!("\n{indent}"))
+            );
             fs::write(server.dir().join(name), text).expect("a file");
         }
-        let options = ["-n", "--url", &url, "--cacert", "ca", "--cert", "cert", "--cert-key", "key"];
-        sh(&server, &options, "echo ran").in_dir(server.dir()).finish().stdout("ran\n").expect_status(0);
+        let options =
+            ["-n", "--url", &url, "--cacert", "ca", "--cert", "cert", "--cert-key", "key"];
+        sh(&server, &options, "echo ran")
+            .in_dir(server.dir())
+            .finish()
+            .stdout("ran\n")
+            .expect_status(0);
     }
 }
 
@@ -70,7 +81,8 @@ fn the_name_of_a_missing_password_file_is_shown_only_if_its_directory_exists() {
 fn a_pem_file_in_base64_is_not_shown_if_it_is_given_as_a_name() {
     let server = Server::start();
     let url = "rediss://127.0.0.1:1";
-    let outcome = sh(&server, &["--url", url, "--cacert", "LS0tLS1CRUdJTiBS3cret"], "true").finish();
+    let outcome =
+        sh(&server, &["--url", url, "--cacert", "LS0tLS1CRUdJTiBS3cret"], "true").finish();
     outcome.check(!outcome.stderr_text().contains("S3cret"), "no content");
     outcome.stderr_contains("the content of a PEM file").expect_status(78);
 }

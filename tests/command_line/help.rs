@@ -11,15 +11,20 @@ fn printed(args: &[&str]) -> String {
 }
 
 fn subcommands() -> Vec<String> {
-    redlock_run::cli::command().get_subcommands().map(|subcommand| subcommand.get_name().to_owned()).collect()
+    redlock_run::cli::command()
+        .get_subcommands()
+        .map(|subcommand| subcommand.get_name().to_owned())
+        .collect()
 }
 
 #[test]
 fn the_program_alone_prints_a_short_usage_and_fails() {
     let outcome = Run::without_url([""; 0]).finish();
     let text = outcome.stderr_text();
-    outcome
-        .check(text.lines().count() <= 5 && text.lines().all(|line| line.len() <= 80), "a few short lines");
+    outcome.check(
+        text.lines().count() <= 5 && text.lines().all(|line| line.len() <= 80),
+        "a few short lines",
+    );
     outcome
         .stderr_contains("Usage: redlock-run")
         .stderr_contains("status|")
@@ -46,8 +51,9 @@ fn the_short_help_fits_one_screen_with_an_example_the_subcommands_and_the_usual_
     ] {
         assert!(text.contains(part), "{part}:\n{text}");
     }
-    for subcommand in
-        subcommands().iter().filter(|subcommand| !["completions", "man"].contains(&subcommand.as_str()))
+    for subcommand in subcommands()
+        .iter()
+        .filter(|subcommand| !["completions", "man"].contains(&subcommand.as_str()))
     {
         assert!(text.contains(&format!("\n  {subcommand}  ")), "{subcommand}:\n{text}");
     }
@@ -92,7 +98,8 @@ fn each_subcommands_help_has_its_exit_codes_and_examples_that_work() {
         for heading in ["Examples:", "Exit codes:"] {
             assert_eq!(block(&short_help, heading), block(&help, heading), "{subcommand}");
         }
-        let code = |line: &&str| line.split(' ').next().and_then(|code| code.parse().ok()).expect(line);
+        let code =
+            |line: &&str| line.split(' ').next().and_then(|code| code.parse().ok()).expect(line);
         let codes: Vec<i32> = block(&help, "Exit codes:").iter().map(code).collect();
         assert!(codes.contains(&0) && codes.contains(&64), "{help}");
         let wrong = Run::without_url([&subcommand, "--no-such-option"]).finish();
@@ -107,8 +114,11 @@ fn each_subcommands_help_has_its_exit_codes_and_examples_that_work() {
         assert!(!examples.is_empty(), "{help}");
         for example in examples {
             assert!(example.contains(&format!("redlock-run {subcommand}")), "{example}");
-            let before =
-                if example.contains("$token") { "token=$(redlock-run acquire --ttl 1m staging)" } else { "" };
+            let before = if example.contains("$token") {
+                "token=$(redlock-run acquire --ttl 1m staging)"
+            } else {
+                ""
+            };
             let run = Run::of("bash", ["-c", &format!("{before}\n{example}")]);
             let outcome = run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).finish();
             // Exit code 1 is an answer, such as "the lock is free", if the help says so.

@@ -1,5 +1,5 @@
-//! Host names that only the system's resolver knows (mDNS, LDAP, `*.localhost`) are looked up with getent(1). These
-//! tests replace it with a script.
+//! Host names that only the system's resolver knows (mDNS, LDAP, `*.localhost`) are looked up with
+//! getent(1). These tests replace it with a script.
 
 use std::time::Duration;
 
@@ -35,7 +35,9 @@ fn a_host_that_only_the_systems_resolver_knows_is_found() {
 #[test]
 fn the_run_exits_69_if_getent_finds_nothing_or_misbehaves() {
     let server = Server::start_on_port(&[]);
-    for getent in ["exit 2", "yes 'no address'", "echo '::1%lo STREAM'; kill -SEGV $$", "exec sleep 600"] {
+    for getent in
+        ["exit 2", "yes 'no address'", "echo '::1%lo STREAM'; kill -SEGV $$", "exec sleep 600"]
+    {
         let outcome = run(&server, getent).within(Duration::from_secs(8));
         outcome.stderr_contains(NAME).expect_status(69);
     }
@@ -52,8 +54,10 @@ fn a_renewal_tries_the_last_known_address_while_the_name_cannot_be_resolved() {
     // The label is too long for DNS, so no name server delays the answer.
     let url = format!("redis://{}.invalid:{}", "r".repeat(64), server.port());
     let path = format!("{}:{}", dir.path().display(), path_with_the_program());
-    let mut run =
-        sh(&server, &["--url", &url, "--ttl", "4s"], SLEEPS).env("PATH", path).in_dir(dir.path()).spawn();
+    let mut run = sh(&server, &["--url", &url, "--ttl", "4s"], SLEEPS)
+        .env("PATH", path)
+        .in_dir(dir.path())
+        .spawn();
     run.job();
     assert_renews_on_a_new_connection(&server);
 }

@@ -1,5 +1,6 @@
-//! The released interface that scripts rely on: options, verbs, variables, exit statuses and JSON members. Never remove
-//! an entry from these tables. `make compat` tests against the released programs themselves.
+//! The released interface that scripts rely on: options, verbs, variables, exit statuses and JSON
+//! members. Never remove an entry from these tables. `make compat` tests against the released
+//! programs themselves.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -80,7 +81,8 @@ const COMMAND_LINES: &[(&str, i32)] = &[
     ("-k job no-such-command", 127),
 ];
 
-/// Environment variables, each with a bad value and the status that it causes in `redlock-run -k job true`.
+/// Environment variables, each with a bad value and the status that it causes in
+/// `redlock-run -k job true`.
 const VARIABLES: &[(&str, &str, i32)] = &[
     ("REDLOCK_RUN_URL", "http://here", 78),
     ("REDLOCK_RUN_PASSWORD", "wrong", 77),
@@ -89,7 +91,8 @@ const VARIABLES: &[(&str, &str, i32)] = &[
     ("REDLOCK_RUN_WAIT", "1x", 78),
 ];
 
-/// Starts a server with a password, where another tool holds the lock `held` and the key `list` is a list.
+/// Starts a server with a password, where another tool holds the lock `held` and the key `list` is
+/// a list.
 fn server() -> Server {
     let server = Server::start_with_password("secret");
     server.redis.send(&["SET", "held", "by another tool", "PX", "600000"]);
@@ -111,8 +114,12 @@ fn every_released_command_line_keeps_its_exit_status() {
     for (args, status) in COMMAND_LINES {
         let outcome = shell(&server, &dir, &format!("redlock-run {args}")).finish();
         if outcome.code() != Some(*status) {
-            let _ =
-                writeln!(failures, "{args}: {:?}, not {status}: {}", outcome.code(), outcome.stderr_text());
+            let _ = writeln!(
+                failures,
+                "{args}: {:?}, not {status}: {}",
+                outcome.code(),
+                outcome.stderr_text()
+            );
         }
     }
     assert!(failures.is_empty(), "\n{failures}");
@@ -131,8 +138,9 @@ fn every_released_environment_variable_is_still_read() {
 fn the_job_still_gets_every_released_environment_variable() {
     let server = Server::start();
     let names = "KEY TOKEN FENCING_TOKEN HELD LEASE_MS SLOT";
-    let script =
-        format!("for name in {names}; do eval \"[ \\\"\\$REDLOCK_RUN_$name\\\" ]\" || echo $name; done");
+    let script = format!(
+        "for name in {names}; do eval \"[ \\\"\\$REDLOCK_RUN_$name\\\" ]\" || echo $name; done"
+    );
     sh(&server, &["--slots", "2"], &script).finish().expect_status(0);
 }
 
@@ -146,14 +154,19 @@ fn members(outcome: &Outcome) -> Vec<BTreeSet<String>> {
 #[test]
 fn json_output_still_has_every_released_member() {
     let (server, dir) = (server(), JobDir::new());
-    let members_of = |args: &str| members(&shell(&server, &dir, &format!("redlock-run {args}")).finish());
+    let members_of =
+        |args: &str| members(&shell(&server, &dir, &format!("redlock-run {args}")).finish());
     let assert_has = |found: &BTreeSet<String>, expected: &str| {
         for member in expected.split(' ') {
             assert!(found.contains(member), "{member} is not in {found:?}");
         }
     };
-    let own_lock_members = "key state holder pid program since held_for_ms note expires_in_ms last_run";
-    assert_has(&members_of("-k job --note text redlock-run status --json job")[0], own_lock_members);
+    let own_lock_members =
+        "key state holder pid program since held_for_ms note expires_in_ms last_run";
+    assert_has(
+        &members_of("-k job --note text redlock-run status --json job")[0],
+        own_lock_members,
+    );
     assert_has(&members_of("status --json held")[0], "key state expires_in_ms last_run");
     assert_has(&members_of("status --json list")[0], "key state expires_in_ms type last_run");
     assert_has(&members_of("status --json free")[0], "key state last_run");

@@ -1,4 +1,5 @@
-//! `acquire --keep-alive`: the lock lasts as long as its background process, which keeps nothing of its caller in use.
+//! `acquire --keep-alive`: the lock lasts as long as its background process, which keeps nothing of
+//! its caller in use.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +22,8 @@ fn shell(server: &Server, script: &str) -> Run {
     Run::of("sh", ["-c", script]).env("REDLOCK_RUN_URL", server.url()).env("REDLOCK_RUN_TTL", "3s")
 }
 
-/// A lock that is kept alive. Dropping it kills the background process, as the end of a CI job does.
+/// A lock that is kept alive. Dropping it kills the background process, as the end of a CI job
+/// does.
 pub(super) struct KeptAlive {
     pub(super) token: String,
     pub(super) process: Process,
@@ -97,7 +99,8 @@ fn the_process_asks_for_no_time_beyond_the_ttl_and_takes_none_from_a_step() {
     let server = Server::start();
     let acquire = shell(&server, "redlock-run acquire --keep-alive --ttl 30s job");
     let lock = KeptAlive::by(acquire.env("REDLOCK_RUN_TTL", "30s"), &server, KEY);
-    let expiry = "local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 + redis.call('PTTL', 'job')";
+    let expiry =
+        "local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 + redis.call('PTTL', 'job')";
     let expires_at = || server.redis.query::<i64>(&["EVAL", expiry, "0"]);
     let await_renewal = || {
         let renewals = server.redis.calls("pexpire");
@@ -121,10 +124,13 @@ fn the_process_keeps_no_pipe_file_or_directory_of_its_caller() {
     assert_eq!(fs::read_link(format!("/proc/{pid}/cwd")).expect("a directory"), Path::new("/"));
     for (number, file) in proc::open_files(pid) {
         let is_null = file == Path::new("/dev/null");
-        let is_own = ["socket:", "anon_inode:"].iter().any(|kind| file.to_string_lossy().starts_with(kind));
+        let is_own =
+            ["socket:", "anon_inode:"].iter().any(|kind| file.to_string_lossy().starts_with(kind));
         // The pipe to the first process is closed a moment after that process may exit.
         let is_closed = || !proc::open_files(pid).contains(&(number, file.clone()));
-        wait_until(&format!("{} is closed", file.display()), SOON, || is_null || is_own || is_closed());
+        wait_until(&format!("{} is closed", file.display()), SOON, || {
+            is_null || is_own || is_closed()
+        });
     }
 }
 
@@ -146,9 +152,14 @@ fn the_process_reconnects_to_a_socket_with_a_relative_path() {
     let server = Server::start();
     let socket = format!("./{}", server.socket().file_name().expect("a name").display());
     // With a config file, the settings are read again before each connection.
-    fs::write(server.dir().join("settings"), format!("REDLOCK_RUN_URL={socket}\n")).expect("a file");
+    fs::write(server.dir().join("settings"), format!("REDLOCK_RUN_URL={socket}\n"))
+        .expect("a file");
     let step = shell(&server, &format!("unset REDLOCK_RUN_URL; {ACQUIRE}"));
-    let _lock = KeptAlive::by(step.env("REDLOCK_RUN_CONFIG", "settings").in_dir(server.dir()), &server, KEY);
+    let _lock = KeptAlive::by(
+        step.env("REDLOCK_RUN_CONFIG", "settings").in_dir(server.dir()),
+        &server,
+        KEY,
+    );
     server.redis.send(&["CLIENT", "KILL", "TYPE", "normal"]);
     stays("the lock is held", BEYOND_A_LEASE, || server.redis.exists(KEY));
 }

@@ -1,5 +1,6 @@
-//! Running out of file descriptors, memory or disk space. The run prints a hint, exits with the documented status,
-//! leaves no lock that would not expire, and never runs a job whose lock it cannot renew.
+//! Running out of file descriptors, memory or disk space. The run prints a hint, exits with the
+//! documented status, leaves no lock that would not expire, and never runs a job whose lock it
+//! cannot renew.
 
 use crate::support::jobs::KEY;
 use crate::support::wait::SOON;
@@ -18,8 +19,8 @@ fn run_with_ulimit(server: &Server, limit: &str, option: &str) -> Outcome {
     outcome
 }
 
-/// Tries every limit, from too few descriptors to load the program up to enough, so that each call that opens one fails
-/// in turn.
+/// Tries every limit, from too few descriptors to load the program up to enough, so that each call
+/// that opens one fails in turn.
 #[test]
 fn running_out_of_descriptors_prints_a_hint_and_leaves_no_lock() {
     let server = Server::start();
@@ -49,7 +50,8 @@ fn running_out_of_memory_never_panics_and_leaves_at_most_a_lock_that_expires() {
     let server = Server::start();
     let run = |kilobytes: u32| {
         let outcome = run_with_ulimit(&server, &format!("-v {kilobytes}"), "");
-        // After a crash the guard releases the lock, unless it has run out of memory too, or has exited with the job.
+        // After a crash the guard releases the lock, unless it has run out of memory too, or has
+        // exited with the job.
         if server.redis.exists(KEY) {
             outcome.check(
                 outcome.code().is_none() && server.redis.pttl(KEY) > 0,

@@ -15,7 +15,9 @@ fn page() -> String {
 fn part(page: &str, heading: &str, ends: &[&str]) -> String {
     let lines = page.lines().skip_while(|line| *line != heading).skip(1);
     let lines = lines.take_while(|line| !ends.iter().any(|end| line.starts_with(end)));
-    lines.map(|line| line.replace("\\-", "-").replace("\\fB", "").replace("\\fR", "") + "\n").collect()
+    lines
+        .map(|line| line.replace("\\-", "-").replace("\\fB", "").replace("\\fR", "") + "\n")
+        .collect()
 }
 
 /// Whether `part` has a tagged paragraph for the option, with some words below the tag.
@@ -28,7 +30,9 @@ fn describes(part: &str, long: &str) -> bool {
 }
 
 fn options(command: &Command) -> impl Iterator<Item = (&str, Option<&str>)> {
-    command.get_arguments().filter_map(|option| Some((option.get_long()?, option.get_help_heading())))
+    command
+        .get_arguments()
+        .filter_map(|option| Some((option.get_long()?, option.get_help_heading())))
 }
 
 #[test]

@@ -20,7 +20,8 @@ mod compatibility;
 mod completions;
 /// The config file.
 mod config_file;
-/// Lines in the crontab of a real cron. It waits for the next minute, so it stands among the tests that start first.
+/// Lines in the crontab of a real cron. It waits for the next minute, so it stands among the tests
+/// that start first.
 mod cron;
 /// `REDLOCK_RUN_DEBUG_LOG`.
 mod debug_log;

@@ -9,7 +9,11 @@ use crate::support::{Run, Running, Server, wait_until};
 #[test]
 fn success_prints_nothing_of_ours() {
     let server = Server::start();
-    sh(&server, &[], "echo out; echo err >&2").finish().stdout("out\n").stderr("err\n").expect_status(0);
+    sh(&server, &[], "echo out; echo err >&2")
+        .finish()
+        .stdout("out\n")
+        .stderr("err\n")
+        .expect_status(0);
 }
 
 /// `etcdctl lock` prints the key on stdout; captured output must be the job's alone.
@@ -82,7 +86,9 @@ fn with_verbose_a_wait_says_once_who_holds_the_lock() {
 fn with_verbose_a_waiter_reports_each_new_holder() {
     let server = Server::start();
     let value = |holder: &str| {
-        format!(r#"{{"token":"x","holder":"{holder}","pid":7,"program":"p","since":"2020-11-30T07:02:11Z"}}"#)
+        format!(
+            r#"{{"token":"x","holder":"{holder}","pid":7,"program":"p","since":"2020-11-30T07:02:11Z"}}"#
+        )
     };
     server.redis.send(&["SET", KEY, &value("one@a")]);
     let mut waiter = sh(&server, &["-v"], "echo ran").spawn();

@@ -12,8 +12,12 @@ use crate::support::{Run, Server};
 /// The next two ticks, as a run with this schedule stores them.
 fn stored_ticks(server: &Server, expression: &str) -> (Value, Value) {
     server.redis.send(&["FLUSHALL"]);
-    sh(server, &["-q", "--schedule", expression], "true").env("TZ", "UTC").finish().expect_status(0);
-    let record: Value = serde_json::from_str(&server.redis.get("job:tick").expect("a record")).expect("JSON");
+    sh(server, &["-q", "--schedule", expression], "true")
+        .env("TZ", "UTC")
+        .finish()
+        .expect_status(0);
+    let record: Value =
+        serde_json::from_str(&server.redis.get("job:tick").expect("a record")).expect("JSON");
     (record["next"].clone(), record["then"].clone())
 }
 
@@ -21,7 +25,8 @@ fn stored_ticks(server: &Server, expression: &str) -> (Value, Value) {
 fn days_with_a_tick(expression: &str) -> Vec<bool> {
     let schedule = Expression::parse(expression).expect(expression).in_zone(TimeZone::UTC);
     let first: Timestamp = "2027-01-01T03:00:00Z".parse().expect("a time");
-    let time = |day: i64| (first + SignedDuration::from_hours(24 * day)).as_millisecond().cast_unsigned();
+    let time =
+        |day: i64| (first + SignedDuration::from_hours(24 * day)).as_millisecond().cast_unsigned();
     (0..365).map(|day| schedule.is_tick(time(day))).collect()
 }
 
@@ -58,7 +63,8 @@ fn quotes_around_the_time_zone_make_no_difference() {
             serde_json::from_str(&server.redis.get("job:tick").expect("a record")).expect("JSON");
         (ticks, record["schedule"].clone())
     };
-    for quoted in [r#"CRON_TZ="Europe/Berlin""#, "CRON_TZ='Europe/Berlin'", r#"TZ="Europe/Berlin""#] {
+    for quoted in [r#"CRON_TZ="Europe/Berlin""#, "CRON_TZ='Europe/Berlin'", r#"TZ="Europe/Berlin""#]
+    {
         assert_eq!(stored(quoted), stored("CRON_TZ=Europe/Berlin"));
     }
 }
@@ -89,7 +95,10 @@ fn a_refused_expression_names_its_own_cure() {
         ("cron_tz=UTC 0 3 * * *", "in capitals"),
         ("5 25-5 * * *", "the hour cannot be read"),
     ] {
-        sh(&server, &["--schedule", expression], "echo ran").finish().stderr_contains(cure).expect_status(64);
+        sh(&server, &["--schedule", expression], "echo ran")
+            .finish()
+            .stderr_contains(cure)
+            .expect_status(64);
     }
 }
 
@@ -109,7 +118,11 @@ fn a_zone_with_a_reversed_sign_keeps_its_ticks_and_only_a_person_is_told() {
     let run = |zone: &str, options: &[&str]| {
         server.redis.send(&["FLUSHALL"]);
         let expression = format!("CRON_TZ={zone} * * * * *");
-        sh(&server, &[&["--schedule", &expression], options].concat(), "echo tick=$REDLOCK_RUN_TICK")
+        sh(
+            &server,
+            &[&["--schedule", &expression], options].concat(),
+            "echo tick=$REDLOCK_RUN_TICK",
+        )
     };
     let unwatched = run("UTC+9", &[]).finish();
     unwatched.check(!unwatched.stderr_text().contains("Greenwich"), "no warning for cron to mail");
@@ -135,8 +148,11 @@ fn a_launcher_does_not_make_the_command_of_another_host_a_different_one() {
     let server = Server::start();
     let schedule = Timestamp::now().strftime("CRON_TZ=UTC %M %H * * *").to_string();
     let run = |options: &[&str], command: &str| {
-        Run::on(&server, options.iter().copied().chain(["--key", KEY, "--"]).chain(command.split(' ')))
-            .finish()
+        Run::on(
+            &server,
+            options.iter().copied().chain(["--key", KEY, "--"]).chain(command.split(' ')),
+        )
+        .finish()
     };
     let edit_record = |from: &str, to: &str| {
         let record = server.redis.get("job:tick").expect("a record");

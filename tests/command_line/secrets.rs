@@ -75,8 +75,13 @@ fn a_lock_that_is_named_like_a_url_works_and_messages_hide_its_password() {
     run(&server, &format!("-k {name} -w 10ms true"))
         .stderr_contains("'redis://u:…@127.0.0.1:1'")
         .expect_status(75);
-    run(&server, &format!("pause -w 1500ms {name}")).stderr_contains("redis://u:…@").expect_status(75);
-    run(&server, &format!("check {name}")).stdout_contains("a lock was taken").stderr("").expect_status(1);
+    run(&server, &format!("pause -w 1500ms {name}"))
+        .stderr_contains("redis://u:…@")
+        .expect_status(75);
+    run(&server, &format!("check {name}"))
+        .stdout_contains("a lock was taken")
+        .stderr("")
+        .expect_status(1);
     server.redis.send(&["ACL", "SETUSER", "default", "resetkeys"]);
     run(&server, &format!("-k {name} true")).stderr_contains("ACL SETUSER").expect_status(77);
 }
@@ -90,7 +95,8 @@ fn status_repeats_a_url_with_a_password_only_if_a_lock_has_that_name() {
             .stderr_contains("put --url before")
             .expect_status(64);
     }
-    let harmless = run(&server, "status redis://127.0.0.1:1").stdout("redis://127.0.0.1:1\tfree\t-\n");
+    let harmless =
+        run(&server, "status redis://127.0.0.1:1").stdout("redis://127.0.0.1:1\tfree\t-\n");
     harmless.stderr_contains("put --url before").expect_status(1);
     run(&server, &format!("-k {name} true")).stderr("").expect_status(0);
     Run::on(&server, ["status", name])
@@ -105,7 +111,9 @@ fn status_repeats_a_url_with_a_password_only_if_a_lock_has_that_name() {
 #[test]
 fn no_argument_of_a_missing_command_is_stored() {
     let server = Server::start();
-    for command in ["'dump -pS3cret'", "'dump -p/S3cret'", "PW=S3cret dump", "redis://u:S3cret@127.0.0.1:1"] {
+    for command in
+        ["'dump -pS3cret'", "'dump -p/S3cret'", "PW=S3cret dump", "redis://u:S3cret@127.0.0.1:1"]
+    {
         run(&server, &format!("--schedule @daily -k job -- {command}")).expect_status(127);
         run(&server, "status --json job").expect_status(1);
         server.redis.send(&["FLUSHALL"]);
@@ -155,9 +163,12 @@ fn a_password_in_the_place_of_a_user_or_a_file_is_not_shown() {
                 .expect_status(77);
         }
     }
-    run(&server, "--password-file S3cret -k a true").stderr_contains("no such file").expect_status(78);
+    run(&server, "--password-file S3cret -k a true")
+        .stderr_contains("no such file")
+        .expect_status(78);
     server.redis.send(&["ACL", "SETUSER", "team:jobs", "on", ">right", "~*", "+@all"]);
-    run(&server, &format!("--user team:jobs --password-file {} -k a true", file.display())).expect_status(0);
+    run(&server, &format!("--user team:jobs --password-file {} -k a true", file.display()))
+        .expect_status(0);
 }
 
 #[test]
@@ -172,7 +183,8 @@ fn a_password_on_the_line_of_another_setting_is_not_shown() {
             std::fs::write(&file, text).expect("a file");
             let outcome = Run::without_url(line).env("REDLOCK_RUN_CONFIG", &file).finish();
             outcome.check(!outcome.stderr_text().contains(SECRET), "no secret");
-            let cause = format!("line 2: REDLOCK_RUN_{name} and REDLOCK_RUN_PASSWORD are on one line");
+            let cause =
+                format!("line 2: REDLOCK_RUN_{name} and REDLOCK_RUN_PASSWORD are on one line");
             outcome.stderr_contains(&cause).expect_status(78);
         }
     }

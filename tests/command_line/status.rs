@@ -20,7 +20,8 @@ fn a_held_lock_is_shown_with_its_holder_and_exits_0() {
     let run = holding(&server, &["--note", "by hand"]);
     let outcome = status(&server, &[KEY]);
     let text = outcome.stdout_text();
-    outcome.check(text.starts_with("job\theld ") && text.ends_with("\t-\n"), "lock, state, last run");
+    outcome
+        .check(text.starts_with("job\theld ") && text.ends_with("\t-\n"), "lock, state, last run");
     outcome.check(text.lines().count() == 1, "one line");
     let holder = format!(" (pid {}, sh), by hand\t", run.pid());
     outcome.stdout_contains(&holder).expect_status(0);
@@ -52,7 +53,9 @@ fn a_killed_run_and_a_lost_lock_are_shown_as_the_last_result() {
     run.signal(SIGKILL);
     let _ = run.finish();
     let last = || status(&server, &[KEY]).stdout_text();
-    wait_until("the guard has recorded the kill", SOON, || last().contains("redlock-run was killed, today "));
+    wait_until("the guard has recorded the kill", SOON, || {
+        last().contains("redlock-run was killed, today ")
+    });
     let mut run = holding(&server, &["--ttl", "2s"]);
     server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
@@ -64,7 +67,9 @@ fn several_keys_exit_0_only_when_all_are_held() {
     let server = Server::start();
     let _run = holding(&server, &[]);
     server.redis.send(&["SET", "theirs", "foreign", "PX", "60000"]);
-    status(&server, &[KEY, "theirs"]).stdout_contains("theirs\theld by another tool\t").expect_status(0);
+    status(&server, &[KEY, "theirs"])
+        .stdout_contains("theirs\theld by another tool\t")
+        .expect_status(0);
     let outcome = status(&server, &[KEY, "nobodys"]);
     outcome.check(outcome.stdout_text().lines().count() == 2, "one line per key");
     outcome.stdout_contains("nobodys\tfree\t").expect_status(1);
@@ -83,9 +88,9 @@ fn all_locks_are_found_among_many_other_keys() {
     let server = Server::start();
     // In batches: on a busy machine one script for all of them outlasts the client's timeout.
     let keys = "for number = 1, 1000 do redis.call('SET', ARGV[1] .. number .. ARGV[2], '1798227771914299', 'EX', 600) end";
-    (0..100).for_each(|part| server.redis.send(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
-    let locks =
-        "for number = 1, 1000 do redis.call('SET', 'lock-' .. number .. ':fence', ARGV[1], 'EX', 600) end";
+    (0..100)
+        .for_each(|part| server.redis.send(&["EVAL", keys, "0", &format!("other-{part}-"), ""]));
+    let locks = "for number = 1, 1000 do redis.call('SET', 'lock-' .. number .. ':fence', ARGV[1], 'EX', 600) end";
     server.redis.send(&["EVAL", locks, "0", "1798125124000000"]);
     let _run = holding(&server, &[]);
     let before = Instant::now();
@@ -112,7 +117,9 @@ fn a_thousand_locks_with_the_longest_names_are_listed() {
 fn a_free_lock_with_a_question_mark_in_its_name_exits_1() {
     let server = Server::start();
     status(&server, &["what?"]).stdout("what?\tfree\t-\n").expect_status(1);
-    status(&server, &["--slots", "2", "what?"]).stdout_contains("what?:slot:2\tfree").expect_status(1);
+    status(&server, &["--slots", "2", "what?"])
+        .stdout_contains("what?:slot:2\tfree")
+        .expect_status(1);
     server.redis.send(&["SET", "what?", "foreign"]);
     status(&server, &["what?"]).stdout_contains("what?\theld by another tool").expect_status(0);
     status(&server, &["no-such-*"]).expect_status(0);
@@ -210,7 +217,8 @@ fn json_has_timestamps_in_whole_seconds_and_durations_in_milliseconds() {
     let server = Server::start();
     sh(&server, &[], "sleep 0.1").finish().expect_status(0);
     let _run = holding(&server, &[]);
-    let shown: Value = serde_json::from_str(&status(&server, &["--json", KEY]).stdout_text()).expect("JSON");
+    let shown: Value =
+        serde_json::from_str(&status(&server, &["--json", KEY]).stdout_text()).expect("JSON");
     for since in [&shown["since"], &shown["last_run"]["since"]] {
         let since = since.as_str().expect("a time");
         assert!(since.len() == "2026-11-30T09:35:02Z".len() && since.ends_with('Z'), "{since}");
@@ -229,12 +237,21 @@ fn json_reports_the_last_result_and_the_time_of_the_last_success() {
     assert_eq!(shown()["last_success_at"], Value::Null);
     sh(&server, &[], "true").finish().expect_status(0);
     let success = shown()["last_run"]["ended_at"].clone();
-    assert_eq!((&shown()["last_run"]["result"], &shown()["last_success_at"]), (&"ok".into(), &success));
-    for (script, result, code) in [("exit 3", "failed", 3.into()), ("kill -9 $$", "signal", Value::Null)] {
+    assert_eq!(
+        (&shown()["last_run"]["result"], &shown()["last_success_at"]),
+        (&"ok".into(), &success)
+    );
+    for (script, result, code) in
+        [("exit 3", "failed", 3.into()), ("kill -9 $$", "signal", Value::Null)]
+    {
         let _ = sh(&server, &[], script).finish();
         let (lock, run) = (shown(), shown()["last_run"].clone());
         assert_eq!((&run["result"], &run["code"]), (&result.into(), &code), "{run}");
-        assert_eq!((&lock["last_success_at"], &run["started_at"]), (&success, &run["since"]), "{lock}");
+        assert_eq!(
+            (&lock["last_success_at"], &run["started_at"]),
+            (&success, &run["since"]),
+            "{lock}"
+        );
     }
 }
 
@@ -250,9 +267,13 @@ fn the_history_has_a_line_for_each_run_the_newest_first() {
     outcome.any_output().expect_status(0);
     let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split('\t').collect()).collect();
     assert_eq!(lines.iter().map(|line| line[0]).collect::<Vec<_>>(), ["exit 2", "exit 1", "ok"]);
-    assert!(lines.iter().all(|line| line[1].starts_with("today ") && line[3].contains('@')), "{text}");
+    assert!(
+        lines.iter().all(|line| line[1].starts_with("today ") && line[3].contains('@')),
+        "{text}"
+    );
     let json = status(&server, &["--history", "--json"]).stdout_text();
-    let runs: Vec<Value> = json.lines().map(|line| serde_json::from_str(line).expect("an object")).collect();
+    let runs: Vec<Value> =
+        json.lines().map(|line| serde_json::from_str(line).expect("an object")).collect();
     assert_eq!(runs.iter().filter_map(|run| run["code"].as_u64()).collect::<Vec<_>>(), [2, 1, 0]);
     assert!(runs.iter().all(|run| run["key"] == KEY && run["took_ms"].is_u64()), "{json}");
 }
@@ -260,12 +281,15 @@ fn the_history_has_a_line_for_each_run_the_newest_first() {
 /// Each node is down during one run, so none has the whole history.
 #[test]
 fn on_several_nodes_the_history_has_each_run_once() {
-    let mut nodes: Vec<Server> = (0..3).map(|_| Server::start_on_port(&["--appendonly", "yes"])).collect();
+    let mut nodes: Vec<Server> =
+        (0..3).map(|_| Server::start_on_port(&["--appendonly", "yes"])).collect();
     let urls = nodes.iter().map(Server::tcp_url).collect::<Vec<_>>().join(" ");
     let run = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish();
     for (node, status) in nodes.iter_mut().zip(1..) {
         node.kill();
-        run(&["--key", KEY, "sh", "-c", &format!("exit {status}")]).any_output().expect_status(status);
+        run(&["--key", KEY, "sh", "-c", &format!("exit {status}")])
+            .any_output()
+            .expect_status(status);
         node.start_again();
     }
     let text = run(&["status", "--history", KEY]).stdout_text();
@@ -292,7 +316,9 @@ fn a_lock_with_slots_is_shown_with_all_of_them() {
     holder.finish().any_output().expect_signal(SIGTERM);
     run("exit 3").finish().expect_status(3);
     assert!(shown().contains("job:slot:2\tfree\texit 3, "), "{}", shown());
-    status(&server, &["--slots", "2", KEY]).stdout_contains("job:slot:2\tfree\texit 3, ").expect_status(1);
+    status(&server, &["--slots", "2", KEY])
+        .stdout_contains("job:slot:2\tfree\texit 3, ")
+        .expect_status(1);
     status(&server, &["--history", KEY]).stdout_contains("exit 3\ttoday ").expect_status(0);
 }
 

@@ -24,7 +24,9 @@ fn max_age_applies_to_the_last_successful_run() {
     server.redis.send(&["SET", "job:fence", "7"]);
     status(&server, &["--max-age", "25h"]).expect_status(0);
     sh(&server, &[], "exit 3").finish().expect_status(3);
-    age("25h").stdout_contains("job: no success is known; last run exit 3, today ").expect_status(1);
+    age("25h")
+        .stdout_contains("job: no success is known; last run exit 3, today ")
+        .expect_status(1);
     sh(&server, &[], "true").finish().expect_status(0);
     age("25h").expect_status(0);
     age("1ms").stdout_contains("ago, the limit is 1ms\n").expect_status(1);
@@ -48,14 +50,16 @@ fn max_age_reports_a_run_that_is_still_in_progress() {
 #[test]
 fn failed_lists_the_locks_whose_last_run_failed() {
     let server = Server::start();
-    let run = |key: &str, script: &str| Run::on(&server, ["--key", key, "sh", "-c", script]).finish();
+    let run =
+        |key: &str, script: &str| Run::on(&server, ["--key", key, "sh", "-c", script]).finish();
     let failed = || status(&server, &["--failed", "--overdue"]);
     failed().expect_status(0);
     run("good", "true").expect_status(0);
     run("bad", "exit 3").expect_status(3);
     run("worse", "kill -SEGV $$").any_output().expect_signal(SIGSEGV);
     let text = failed().stdout_text();
-    let line_starts: Vec<_> = text.lines().filter_map(|line| line.split(", today").next()).collect();
+    let line_starts: Vec<_> =
+        text.lines().filter_map(|line| line.split(", today").next()).collect();
     assert_eq!(line_starts, ["bad: last run exit 3", "worse: last run died of SIGSEGV"]);
     failed().any_output().expect_status(1);
     status(&server, &["--failed", "good"]).expect_status(0);
@@ -69,7 +73,9 @@ fn failed_lists_the_locks_whose_last_run_failed() {
 #[test]
 fn the_slots_of_a_lock_are_monitored_as_one_lock() {
     let server = Server::start();
-    let run = |slot: &str, script: &str| sh(&server, &["--slots", "2"], script).env("REDLOCK_RUN_SLOT", slot);
+    let run = |slot: &str, script: &str| {
+        sh(&server, &["--slots", "2"], script).env("REDLOCK_RUN_SLOT", slot)
+    };
     run("2", "exit 3").finish().expect_status(3);
     status(&server, &["--failed"]).stdout_contains("job: last run exit 3, ").expect_status(1);
     run("1", "true").finish().expect_status(0);
@@ -85,9 +91,13 @@ fn a_named_lock_is_judged_by_all_its_slots_even_if_its_newest_run_had_one() {
     sh(&server, &["--once-per", "1h"], "true").finish().expect_status(0);
     long.signal(SIGTERM);
     long.finish().any_output().expect_signal(SIGTERM);
-    status(&server, &["--failed", KEY]).stdout_contains("job: last run interrupted").expect_status(1);
+    status(&server, &["--failed", KEY])
+        .stdout_contains("job: last run interrupted")
+        .expect_status(1);
     status(&server, &["--metrics", KEY]).stdout_contains("failed{lock=\"job\"} 1").expect_status(0);
-    status(&server, &["--history", "--failed", KEY]).stdout_contains("interrupted").expect_status(0);
+    status(&server, &["--history", "--failed", KEY])
+        .stdout_contains("interrupted")
+        .expect_status(0);
     status(&server, &["--overdue", KEY]).expect_status(0);
 }
 
@@ -141,13 +151,14 @@ fn a_tick_is_overdue_if_not_started_within_a_quarter_of_its_period() {
 #[test]
 fn monitoring_options_exit_69_if_redis_is_unreachable() {
     for option in ["--failed", "--overdue", "--metrics", "--history"] {
-        let run = Run::without_url(["status", option]).env("REDLOCK_RUN_URL", "unix:///no/such/socket");
+        let run =
+            Run::without_url(["status", option]).env("REDLOCK_RUN_URL", "unix:///no/such/socket");
         run.finish().stderr_contains("cannot reach Redis").expect_status(69);
     }
 }
 
-/// Returns the name and the `lock` label of each sample. Asserts that `text` is in the Prometheus text format, and that
-/// each metric's samples follow its HELP line.
+/// Returns the name and the `lock` label of each sample. Asserts that `text` is in the Prometheus
+/// text format, and that each metric's samples follow its HELP line.
 #[track_caller]
 fn samples(text: &str) -> Vec<(String, String)> {
     let (mut samples, mut known) = (Vec::new(), BTreeSet::new());
@@ -162,7 +173,10 @@ fn samples(text: &str) -> Vec<(String, String)> {
             let (series, value) = line.rsplit_once(' ').expect("a value");
             let (name, labels) = series.split_once('{').expect("labels");
             assert!(name == family && value.parse::<f64>().is_ok(), "{line}");
-            let label = labels.strip_prefix("lock=\"").and_then(|rest| rest.strip_suffix("\"}")).expect(line);
+            let label = labels
+                .strip_prefix("lock=\"")
+                .and_then(|rest| rest.strip_suffix("\"}"))
+                .expect(line);
             let plain = label.replace("\\\\", "").replace("\\\"", "").replace("\\n", "");
             assert!(!plain.contains(['\\', '"']), "{line}");
             samples.push((name.to_owned(), label.to_owned()));
@@ -174,31 +188,58 @@ fn samples(text: &str) -> Vec<(String, String)> {
 #[test]
 fn metrics_are_valid_prometheus_text_for_any_key() {
     let server = Server::start();
-    let keys = [&b"job"[..], b"\xff", b"\\xff", b"CORP\\job", b"a \"b\"", b"{lock=\"x\"}", "ä".as_bytes()];
+    let keys =
+        [&b"job"[..], b"\xff", b"\\xff", b"CORP\\job", b"a \"b\"", b"{lock=\"x\"}", "ä".as_bytes()];
     for key in keys {
         Run::on(&server, raw(&[b"--key", key, b"true"])).finish().expect_status(0);
     }
     // A run would reject this name, but a listing can still find it.
-    server.redis.query::<()>(&[&b"SET"[..], b"two\nlines:fence", b"1798125124000000", b"EX", b"600"]);
+    server.redis.query::<()>(&[
+        &b"SET"[..],
+        b"two\nlines:fence",
+        b"1798125124000000",
+        b"EX",
+        b"600",
+    ]);
     let _ = Run::on(&server, ["--key", "bad", "sh", "-c", "kill -SEGV $$"]).finish();
     let _holder = holding(&server, &[]);
     let outcome = status(&server, &["--metrics"]);
     let text = outcome.stdout_text();
     outcome.any_output().expect_status(0);
     let samples = samples(&text);
-    let count =
-        |name: &str| samples.iter().filter(|(found, _)| *found == format!("redlock_run_{name}")).count();
-    assert_eq!(samples.iter().collect::<BTreeSet<_>>().len(), samples.len(), "duplicate samples:\n{text}");
-    assert_eq!((count("held"), count("held_since_timestamp_seconds")), (keys.len() + 2, 1), "{text}");
-    assert_eq!((count("last_run_exit_status"), count("last_success_timestamp_seconds")), (8, 7), "{text}");
-    for line in ["held{lock=\"job\"} 1", "held{lock=\"bad\"} 0", "last_run_exit_status{lock=\"bad\"} 139"] {
-        assert!(text.lines().any(|found| found == format!("redlock_run_{line}")), "{line}:\n{text}");
+    let count = |name: &str| {
+        samples.iter().filter(|(found, _)| *found == format!("redlock_run_{name}")).count()
+    };
+    assert_eq!(
+        samples.iter().collect::<BTreeSet<_>>().len(),
+        samples.len(),
+        "duplicate samples:\n{text}"
+    );
+    assert_eq!(
+        (count("held"), count("held_since_timestamp_seconds")),
+        (keys.len() + 2, 1),
+        "{text}"
+    );
+    assert_eq!(
+        (count("last_run_exit_status"), count("last_success_timestamp_seconds")),
+        (8, 7),
+        "{text}"
+    );
+    for line in
+        ["held{lock=\"job\"} 1", "held{lock=\"bad\"} 0", "last_run_exit_status{lock=\"bad\"} 139"]
+    {
+        assert!(
+            text.lines().any(|found| found == format!("redlock_run_{line}")),
+            "{line}:\n{text}"
+        );
     }
     if let Some(promtool) = tools::find("promtool") {
         let file = server.dir().join("metrics");
         fs::write(&file, &text).expect("a file");
         let mut check = Command::new(promtool);
-        check.args(["check", "metrics"]).stdin(Stdio::from(fs::File::open(&file).expect("the file")));
+        check
+            .args(["check", "metrics"])
+            .stdin(Stdio::from(fs::File::open(&file).expect("the file")));
         let output = check.output().expect("promtool runs");
         assert!(output.status.success() && output.stderr.is_empty(), "{output:?}\n{text}");
     }
@@ -209,7 +250,9 @@ fn a_key_without_runs_is_reported_beside_a_pattern() {
     let server = Server::start();
     sh(&server, &[], "true").finish().expect_status(0);
     status(&server, &["--failed", "j*", KEY]).expect_status(0);
-    status(&server, &["--failed", "j*", "backup"]).stdout("backup: no run is known\n").expect_status(1);
+    status(&server, &["--failed", "j*", "backup"])
+        .stdout("backup: no run is known\n")
+        .expect_status(1);
     sh(&server, &["--slots", "3"], "false").env("REDLOCK_RUN_SLOT", "2").finish().expect_status(1);
     status(&server, &["--failed", "j*", KEY]).stdout_contains("exit 1").expect_status(1);
 }

@@ -16,7 +16,8 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// Fifteen jobs in every state, as Redis would have them, and a time zone in which it is now just past noon.
+/// Fifteen jobs in every state, as Redis would have them, and a time zone in which it is now just
+/// past noon.
 struct Fleet {
     server: Server,
     now: u64,
@@ -25,7 +26,8 @@ struct Fleet {
 impl Fleet {
     fn new() -> Self {
         let server = Server::start();
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time").as_secs();
+        let now =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time").as_secs();
         let fleet = Self { server, now };
         let (ok, job) = (r#""status":0"#, r#""program":"job""#);
         fleet.ended(
@@ -39,38 +41,67 @@ impl Fleet {
         fleet.ended("cleanup", "web1", 4 * MINUTE, 2, ok);
         fleet.tick("cleanup", 4 * MINUTE, 5 * MINUTE);
         fleet.ended("deploy", "ci-4", DAY, 220, ok);
-        fleet.held("deploy", "ci-7", 5 * MINUTE, &format!(r#"{job},"note":"https://ci.example.com/7""#), 30);
+        fleet.held(
+            "deploy",
+            "ci-7",
+            5 * MINUTE,
+            &format!(r#"{job},"note":"https://ci.example.com/7""#),
+            30,
+        );
         for place in 1..=2 {
             let (ticket, due) = ((now - 200 + place) * 1_000_000, (now + 9) * 1000);
-            let entry = format!("{ticket}0000 {due} - {{{},{job}}}", fleet.holder(&format!("ci-{place}"), 0));
+            let entry = format!(
+                "{ticket}0000 {due} - {{{},{job}}}",
+                fleet.holder(&format!("ci-{place}"), 0)
+            );
             fleet.server.redis.send(&["ZADD", "deploy:intent", "0", &entry]);
         }
         fleet.ended("export", "web2", HOUR, 12, r#""signal":"SIGTERM","cause":"stop""#);
         fleet.ended("import", "web2.eu.example.com", 3 * HOUR, 129, r#""signal":"SIGKILL""#);
         fleet.held("import", "web3", 20 * MINUTE, &format!(r#"{job},"stop":true"#), 30);
-        fleet.ended("invoices", "web1", 2 * HOUR, 31, r#""for_tick":true,"status":0,"cause":"signal""#);
+        fleet.ended(
+            "invoices",
+            "web1",
+            2 * HOUR,
+            31,
+            r#""for_tick":true,"status":0,"cause":"signal""#,
+        );
         fleet.ended("legacy", "web1", 5 * HOUR, 1, r#""killed":true"#);
         fleet.server.redis.send(&["SET", "legacy", "their token", "EX", "600"]);
         fleet.ended("mail", "10.0.3.17", 10 * MINUTE, 45, r#""lost":true"#);
         fleet.ended("nightly", "web2", 9 * HOUR - 41, 41, r#""status":3"#);
         fleet.tick("nightly", 9 * HOUR, DAY);
-        fleet.ended("production:eu-west:customer-database:vacuum", "vacuum-28472345-x7k2p", HOUR, 600, ok);
+        fleet.ended(
+            "production:eu-west:customer-database:vacuum",
+            "vacuum-28472345-x7k2p",
+            HOUR,
+            600,
+            ok,
+        );
         fleet.ended("reindex", "db2", 10 * HOUR, 1500, ok);
         fleet.tick("reindex", 10 * HOUR + 1500, HOUR);
         fleet.held("reindex", "db2", 9 * HOUR, job, 30);
-        let start = format!(r#"{{"fencing":9,"begun":true,{},{job}}}"#, fleet.holder("web1", 3 * HOUR));
+        let start =
+            format!(r#"{{"fencing":9,"begun":true,{},{job}}}"#, fleet.holder("web1", 3 * HOUR));
         fleet.server.redis.send(&["SET", "report:runs", &(start + "\n")]);
         fleet.tick("report", 3 * HOUR + 5 * MINUTE, 5 * MINUTE);
         fleet.ended("staging", "ci-4", 2 * HOUR, 80, ok);
         fleet.held("staging", "ci-2", MINUTE, r#""program":"redlock-run acquire""#, HOUR);
         fleet.ended("sync", "web1", 5 * MINUTE, 2, ok);
-        fleet.held("sync", "ops", MINUTE, r#""program":"redlock-run acquire","pause":true"#, 2 * HOUR);
+        fleet.held(
+            "sync",
+            "ops",
+            MINUTE,
+            r#""program":"redlock-run acquire","pause":true"#,
+            2 * HOUR,
+        );
         fleet.ended("夜間バックアップ", "tokyo1", 6 * HOUR, 95, ok);
         fleet
     }
 
     fn holder(&self, host: &str, ago: u64) -> String {
-        let since = format_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_secs(self.now - ago));
+        let since =
+            format_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_secs(self.now - ago));
         format!(r#""holder":"root@{host}","pid":4211,"since":"{since}""#)
     }
 
@@ -81,7 +112,8 @@ impl Fleet {
     }
 
     fn tick(&self, key: &str, ago: u64, period: u64) {
-        let (tick, holder, period) = ((self.now - ago) * 1000, self.holder("web1", ago), period * 1000);
+        let (tick, holder, period) =
+            ((self.now - ago) * 1000, self.holder("web1", ago), period * 1000);
         let record = format!(r#"{{"tick":{tick},"command":1,{holder},"period":{period}}}"#);
         self.server.redis.send(&["SET", &format!("{key}:tick"), &record]);
     }
@@ -91,7 +123,8 @@ impl Fleet {
         self.server.redis.send(&["SET", key, &value, "EX", &left.to_string()]);
     }
 
-    /// What the command shows in a window of that width. The days of the week, which vary, become `Day`.
+    /// What the command shows in a window of that width. The days of the week, which vary, become
+    /// `Day`.
     fn shown(&self, width: u16, command: &str) -> String {
         let mut bash = Bash::start(&self.server);
         bash.pty.resize(50, width);
@@ -109,8 +142,10 @@ impl Fleet {
 
 #[test]
 fn a_fleet_in_every_state_can_be_read_at_80_and_at_120_columns() {
-    let snapshots =
-        [(80, include_str!("../fixtures/status-80.txt")), (120, include_str!("../fixtures/status-120.txt"))];
+    let snapshots = [
+        (80, include_str!("../fixtures/status-80.txt")),
+        (120, include_str!("../fixtures/status-120.txt")),
+    ];
     for (width, snapshot) in snapshots {
         let shown = Fleet::new().shown(width, "redlock-run status");
         assert!(shown == snapshot, "at {width} columns:\n{shown}");
@@ -122,9 +157,17 @@ fn colour_marks_what_needs_attention_and_only_on_a_terminal() {
     let fleet = Fleet::new();
     let shown = fleet.shown(120, "TERM=xterm redlock-run status");
     let line = |key: &str| shown.lines().find(|line| line.starts_with(key)).expect("a line");
-    assert!(line("nightly").contains("\x1b[31mexit 3\x1b[0m") && line("report").contains("\x1b[31moverdue"));
-    assert!(line("sync").contains("\x1b[33mpaused") && !line("cleanup").contains('\x1b'), "{shown}");
-    for command in ["NO_COLOR=1 TERM=xterm redlock-run status", "TERM=xterm redlock-run status | cat"] {
+    assert!(
+        line("nightly").contains("\x1b[31mexit 3\x1b[0m")
+            && line("report").contains("\x1b[31moverdue")
+    );
+    assert!(
+        line("sync").contains("\x1b[33mpaused") && !line("cleanup").contains('\x1b'),
+        "{shown}"
+    );
+    for command in
+        ["NO_COLOR=1 TERM=xterm redlock-run status", "TERM=xterm redlock-run status | cat"]
+    {
         assert!(!fleet.shown(120, command).contains('\x1b'), "{command}");
     }
 }
@@ -136,9 +179,12 @@ fn json_and_metrics_have_what_the_checks_know() {
         let outcome = Run::on(&fleet.server, [&["status", "--json"], args].concat()).finish();
         let text = outcome.stdout_text();
         outcome.any_output().expect_status(status);
-        text.lines().map(|line| serde_json::from_str(line).expect("an object")).collect::<Vec<Value>>()
+        text.lines()
+            .map(|line| serde_json::from_str(line).expect("an object"))
+            .collect::<Vec<Value>>()
     };
-    let (all, metrics) = (objects(&[], 0), Run::on(&fleet.server, ["status", "--metrics"]).finish());
+    let (all, metrics) =
+        (objects(&[], 0), Run::on(&fleet.server, ["status", "--metrics"]).finish());
     let with = |member: &str| {
         json!(all.iter().filter(|it| it[member] == true).map(|it| &it["key"]).collect::<Vec<_>>())
     };
@@ -155,10 +201,14 @@ fn json_and_metrics_have_what_the_checks_know() {
     assert_eq!((raised("overdue"), raised("paused")), (with("overdue"), with("paused")));
     let failed = objects(&["--failed"], 1);
     let failed = json!(failed.iter().map(|it| &it["key"]).collect::<Vec<_>>());
-    let expected = ["backup", "export", "import", "invoices", "legacy", "mail", "nightly", "report"];
+    let expected =
+        ["backup", "export", "import", "invoices", "legacy", "mail", "nightly", "report"];
     assert_eq!((&failed, raised("failed")), (&json!(expected), json!(expected)));
     let late = objects(&["--overdue", "report"], 1);
-    assert!(late[0]["problems"][0].as_str().is_some_and(|it| it.starts_with("was due ")), "{late:?}");
+    assert!(
+        late[0]["problems"][0].as_str().is_some_and(|it| it.starts_with("was due ")),
+        "{late:?}"
+    );
     assert!(objects(&["--failed", "--overdue", "--max-age", "1h", "cleanup"], 0).is_empty());
 }
 
@@ -177,12 +227,25 @@ exit 3  today 03:00  41s   root@web2
     for (key, parts) in [
         (
             "deploy",
-            &["deploy: running 5m on ci-7, 2 wait\n", "Holder: root@ci-7 (pid 4211, job), today 11:55\n"][..],
+            &[
+                "deploy: running 5m on ci-7, 2 wait\n",
+                "Holder: root@ci-7 (pid 4211, job), today 11:55\n",
+            ][..],
         ),
-        ("deploy", &["Note: https://ci.example.com/7\n", "unless it is renewed", "Last ok: yesterday 12:00"]),
+        (
+            "deploy",
+            &[
+                "Note: https://ci.example.com/7\n",
+                "unless it is renewed",
+                "Last ok: yesterday 12:00",
+            ],
+        ),
         ("deploy", &["Waiting: root@ci-1 (pid 4211, job), for 3m\n   Waiting: root@ci-2 "]),
         ("import", &["import: stopping on web3\n", "the job was asked to terminate"]),
-        ("report", &["report: overdue\n", "Next: was due today 09:00\n", "no end  began today 09:00"]),
+        (
+            "report",
+            &["report: overdue\n", "Next: was due today 09:00\n", "no end  began today 09:00"],
+        ),
         ("sync", &["sync: paused until 14:00\n", "Holder: root@ops, today 11:59\n"]),
         ("export", &["stopped (died of SIGTERM)"]),
     ] {
@@ -211,7 +274,10 @@ fn the_view_of_one_lock_has_its_newest_number_and_its_last_five_runs() {
     );
     assert!(shown.contains("2 more: redlock-run status --history job"), "{shown}");
     let history = bash.run("redlock-run status --history job");
-    assert!(history.lines().nth(1).is_some_and(|line| line.starts_with("running  began ")), "{history}");
+    assert!(
+        history.lines().nth(1).is_some_and(|line| line.starts_with("running  began ")),
+        "{history}"
+    );
 }
 
 #[test]
@@ -222,7 +288,10 @@ fn a_name_that_redis_does_not_know_is_unknown_not_free() {
     let shown = bash.run("redlock-run status nighty; echo $?");
     assert!(shown.starts_with("nighty: unknown") && shown.trim_end().ends_with("\n1"), "{shown}");
     let shown = bash.run("redlock-run status nighty staging");
-    assert!(shown.contains("nighty   unknown") && shown.contains("staging  no run known"), "{shown}");
+    assert!(
+        shown.contains("nighty   unknown") && shown.contains("staging  no run known"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -233,11 +302,15 @@ fn watch_has_a_clock_and_steady_columns_and_ends_with_q() {
     bash.pty.resize(24, 100);
     let run = holding(&server, &[]);
     bash.type_line("redlock-run status --watch; echo status $?");
-    let column =
-        |frame: &str| frame.lines().rev().find_map(|line| line.find("LAST RUN")).expect("the heading");
+    let column = |frame: &str| {
+        frame.lines().rev().find_map(|line| line.find("LAST RUN")).expect("the heading")
+    };
     let first = bash.pty.read_until("running");
     let clock = first.split_once("  (q quits)").expect("a clock").0;
-    assert!(clock[clock.len() - 8..].split(':').all(|part| part.parse::<u8>().is_ok()), "{first:?}");
+    assert!(
+        clock[clock.len() - 8..].split(':').all(|part| part.parse::<u8>().is_ok()),
+        "{first:?}"
+    );
     drop(run);
     server.redis.send(&["DEL", KEY]);
     assert_eq!(column(&bash.pty.read_until("idle")), column(&first));
@@ -256,8 +329,9 @@ fn watch_fits_the_height_of_the_window_and_leaves_the_terminal_as_it_was() {
             "sh -c 'trap : INT QUIT; ulimit -c 0; redlock-run status --watch; echo over; sleep 600'",
         );
         bash.pty.read_until("and 10 more lines");
-        let echoes =
-            |bash: &Bash| bash.pty.modes().local_flags.contains(LocalFlags::ECHO | LocalFlags::ICANON);
+        let echoes = |bash: &Bash| {
+            bash.pty.modes().local_flags.contains(LocalFlags::ECHO | LocalFlags::ICANON)
+        };
         wait_until("it reads single keys", SOON, || !echoes(&bash));
         bash.pty.write(key);
         bash.pty.read_until("over");
@@ -269,7 +343,8 @@ fn watch_fits_the_height_of_the_window_and_leaves_the_terminal_as_it_was() {
 fn an_overdue_job_that_no_host_has_started_points_to_cron() {
     let server = Server::start();
     let run = |args: &[&str]| Run::on(&server, args).finish().any_output().expect_status(0);
-    let shown = || Pty::spawn(Run::on(&server, ["status", "nightly"]).into_command()).read_until("Last ok");
+    let shown =
+        || Pty::spawn(Run::on(&server, ["status", "nightly"]).into_command()).read_until("Last ok");
     run(&["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "true"]);
     assert!(!shown().contains("no host"), "{}", shown());
     crate::support::past::pass(&server, "nightly", 3 * 24 * 60);
@@ -280,7 +355,8 @@ fn an_overdue_job_that_no_host_has_started_points_to_cron() {
     assert!(shown().contains("was due") && !shown().contains("no host"), "{}", shown());
     run(&["resume", "nightly"]);
     let missing =
-        Run::on(&server, ["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "./missing"]).finish();
+        Run::on(&server, ["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "./missing"])
+            .finish();
     missing.any_output().expect_status(127);
     assert!(shown().contains("was due") && !shown().contains("no host"), "{}", shown());
 }
@@ -290,5 +366,6 @@ fn a_daemon_that_is_down_points_to_the_journal() {
     let server = Server::start();
     Run::on(&server, ["--standby", "-k", "beat", "true"]).finish().any_output().expect_status(0);
     crate::support::past::pass(&server, "beat", 5);
-    Pty::spawn(Run::on(&server, ["status", "beat"]).into_command()).read_until("no host runs the daemon");
+    Pty::spawn(Run::on(&server, ["status", "beat"]).into_command())
+        .read_until("no host runs the daemon");
 }

@@ -38,7 +38,9 @@ impl Nodes {
     fn await_pids(&self, member: &str, runs: &[&Running]) {
         let expected: Vec<_> = runs.iter().map(|run| json!(run.pid())).collect();
         wait_until(&format!("{member} are {expected:?}"), SOON, || {
-            self.json()[member].as_array().is_some_and(|all| all.iter().map(|it| &it["pid"]).eq(&expected))
+            self.json()[member]
+                .as_array()
+                .is_some_and(|all| all.iter().map(|it| &it["pid"]).eq(&expected))
         });
     }
 }
@@ -54,7 +56,10 @@ fn waiters_are_shown_in_order_and_a_stopped_one_leaves_until_it_goes_on() {
         let second = nodes.job(&["-s"]);
         nodes.await_pids("waiting", &[&first, &second]);
         let waiter = nodes.json()["waiting"][0].clone();
-        assert!(waiter["program"] == "sh" && waiter["holder"] == nodes.json()["holder"], "{waiter}");
+        assert!(
+            waiter["program"] == "sh" && waiter["holder"] == nodes.json()["holder"],
+            "{waiter}"
+        );
         assert!(waiter["since"].as_str() >= nodes.json()["since"].as_str(), "{waiter}");
         assert!(nodes.status(&[KEY]).contains(", sh); 2 wait\t"), "{}", nodes.status(&[KEY]));
         assert!(nodes.status(&["--metrics"]).contains("redlock_run_waiting{lock=\"job\"} 2\n"));
@@ -79,8 +84,8 @@ fn a_line_that_the_user_may_not_see_is_unknown_not_empty() {
         };
         status("--json").stdout_contains(r#""waiting":null"#).expect_status(0);
         assert!(!status("--metrics").stdout_text().contains("waiting"), "{rights:?}");
-        let shown =
-            Bash::start(&server).run("REDLOCK_RUN_PASSWORD=S3cret redlock-run status --user viewer job");
+        let shown = Bash::start(&server)
+            .run("REDLOCK_RUN_PASSWORD=S3cret redlock-run status --user viewer job");
         assert!(shown.contains("Waiting: unknown"), "{shown}");
     }
 }
@@ -94,13 +99,19 @@ fn readers_are_listed_each_by_name_until_its_share_lapses() {
         dies.job();
         nodes.await_pids("readers", &[&stays, &dies]);
         let lock = nodes.json();
-        assert!(lock["state"] == "held" && lock["shared"] == true && lock.get("pid").is_none(), "{lock}");
+        assert!(
+            lock["state"] == "held" && lock["shared"] == true && lock.get("pid").is_none(),
+            "{lock}"
+        );
         assert_eq!(nodes.status(&[KEY]), "job\theld by 2 readers\t-\n");
         dies.lose_host();
         nodes.await_pids("readers", &[&stays]);
         if let [server] = &nodes.0[..] {
             let shown = Bash::start(server).run("redlock-run status job");
-            assert!(shown.starts_with("job: shared by 1 reader\r\n") && !shown.contains("Holder"), "{shown}");
+            assert!(
+                shown.starts_with("job: shared by 1 reader\r\n") && !shown.contains("Holder"),
+                "{shown}"
+            );
             assert!(
                 shown.contains("Reader: ") && shown.contains(&format!("(pid {}, sh)", stays.pid())),
                 "{shown}"

@@ -29,7 +29,8 @@ fn a_closed_stderr_affects_neither_the_lock_nor_the_job() {
     with_closed_stderr(&server, "-n", "true").finish().expect_status(75);
 }
 
-/// Otherwise messages would be written to a connection, or to the descriptor that stops the renewer.
+/// Otherwise messages would be written to a connection, or to the descriptor that stops the
+/// renewer.
 #[test]
 fn the_wrapper_opens_dev_null_in_place_of_a_closed_stderr() {
     let server = Server::start();

@@ -1,4 +1,5 @@
-//! Runs under the token of `acquire`, and the messages about them. Those appear in a CI log, and never in cron's mail.
+//! Runs under the token of `acquire`, and the messages about them. Those appear in a CI log, and
+//! never in cron's mail.
 
 use crate::support::bash::Bash;
 use crate::support::jobs::{KEY, SLEEPS, holding, sh};
@@ -18,15 +19,20 @@ fn acquire(server: &Server, arguments: &str) -> String {
 fn with_the_option_a_step_runs_only_in_the_slot_of_its_token() {
     let server = Server::start();
     let token = acquire(&server, "--ttl 1h job:slot:2");
-    let step =
-        |key: &str| line(&server, &format!("--token {token} --slots 3 -k {key} printenv REDLOCK_RUN_SLOT"));
+    let step = |key: &str| {
+        line(&server, &format!("--token {token} --slots 3 -k {key} printenv REDLOCK_RUN_SLOT"))
+    };
     step(KEY).finish().stdout("2\n").expect_status(0);
     step("other").finish().stderr_contains("was not run").expect_status(79);
     line(&server, &format!("release --token {token} job")).finish().expect_status(0);
     step(KEY).finish().stderr_contains("was not run").expect_status(79);
     // It neither waits for the next holder, nor joins that holder through the variable.
     let next = acquire(&server, "--ttl 1h job:slot:2");
-    step(KEY).env("REDLOCK_RUN_HELD", next).finish().stderr_contains("was not run").expect_status(79);
+    step(KEY)
+        .env("REDLOCK_RUN_HELD", next)
+        .finish()
+        .stderr_contains("was not run")
+        .expect_status(79);
     assert!(!server.redis.exists(KEY) && !server.redis.exists("job:intent"));
 }
 
@@ -60,8 +66,10 @@ fn release_says_in_a_ci_log_that_a_step_still_holds_the_lock() {
         step.job();
         let release = line(&server, &format!("release --token {token} {names}"));
         if is_ci {
-            let outcome = release.env("CI", "true").finish().stderr_contains("still holds lock 'job'");
-            outcome.check(!outcome.stderr_text().contains("another"), "nothing about the free lock");
+            let outcome =
+                release.env("CI", "true").finish().stderr_contains("still holds lock 'job'");
+            outcome
+                .check(!outcome.stderr_text().contains("another"), "nothing about the free lock");
             outcome.expect_status(0);
         } else {
             release.finish().stderr("").expect_status(0);
@@ -79,7 +87,10 @@ fn a_waiting_acquire_names_the_holder_and_its_note_in_a_ci_log() {
     let mut in_ci = waiter().env("CI", "true").spawn();
     in_ci.wait_for_stderr(" of 20m");
     let log = in_ci.stderr_so_far();
-    assert!(log.contains("is held by ") && log.contains("(pipeline 7); 2nd in the wait queue"), "{log}");
+    assert!(
+        log.contains("is held by ") && log.contains("(pipeline 7); 2nd in the wait queue"),
+        "{log}"
+    );
     assert_eq!(as_cron.stderr_so_far(), "");
 }
 

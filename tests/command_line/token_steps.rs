@@ -9,15 +9,20 @@ fn run(servers: &[Server], line: &str) -> Run {
 
 /// Returns the token.
 fn acquire(servers: &[Server], arguments: &str) -> String {
-    run(servers, &format!("acquire -n --ttl 1h {arguments}")).finish().stdout_text().trim().to_owned()
+    run(servers, &format!("acquire -n --ttl 1h {arguments}"))
+        .finish()
+        .stdout_text()
+        .trim()
+        .to_owned()
 }
 
 #[test]
 fn a_step_finds_the_slot_that_was_acquired_together_with_other_locks() {
     let servers = [Server::start()];
     let token = acquire(&servers, "db device:slot:2");
-    let step =
-        |key| run(&servers, &format!("--token {token} -k {key} -c echo\t[$REDLOCK_RUN_SLOT]")).finish();
+    let step = |key| {
+        run(&servers, &format!("--token {token} -k {key} -c echo\t[$REDLOCK_RUN_SLOT]")).finish()
+    };
     step("device").stdout("[2]\n").expect_status(0);
     step("db").stdout("[]\n").expect_status(0);
     run(&servers, &format!("release --token {token} db")).finish().expect_status(0);
@@ -39,12 +44,15 @@ fn a_token_for_slots_with_different_numbers_says_how_a_step_names_its_slot() {
 fn a_step_without_its_lock_fails_even_if_it_would_have_nothing_to_do() {
     for count in [1, 3] {
         let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
-        for (key, option) in [("a", "--newest 100"), ("b", "--once-per 1h"), ("c", "--schedule @yearly")] {
+        for (key, option) in
+            [("a", "--newest 100"), ("b", "--once-per 1h"), ("c", "--schedule @yearly")]
+        {
             let token = acquire(&servers, key);
             run(&servers, &format!("release --token {token} {key}")).finish().expect_status(0);
             let other = format!("-q {} -k {key} true", option.replace("100", "101"));
             run(&servers, &other).finish().expect_status(0);
-            let step = || run(&servers, &format!("--token {token} {option} -k {key} true")).finish();
+            let step =
+                || run(&servers, &format!("--token {token} {option} -k {key} true")).finish();
             step().stderr_contains("not held with this token").expect_status(79);
             acquire(&servers, key);
             step().stderr_contains("not held with this token").expect_status(79);

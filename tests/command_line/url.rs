@@ -9,7 +9,11 @@ fn precedence_is_the_option_then_redlock_run_url_then_redis_url() {
     let url = server.url();
     let dead = "unix:///no/such/socket";
     let run = |args: &[&str]| Run::without_url(args.iter().chain(&["--key", KEY, "-n", "true"]));
-    run(&["--url", &url]).env("REDLOCK_RUN_URL", dead).env("REDIS_URL", dead).finish().expect_status(0);
+    run(&["--url", &url])
+        .env("REDLOCK_RUN_URL", dead)
+        .env("REDIS_URL", dead)
+        .finish()
+        .expect_status(0);
     run(&[]).env("REDLOCK_RUN_URL", &url).env("REDIS_URL", dead).finish().expect_status(0);
     run(&[]).env("REDIS_URL", &url).finish().expect_status(0);
 }

@@ -1,4 +1,5 @@
-//! Keys, addresses, passwords and notes with the quotes, white space and encodings that editors and shells add.
+//! Keys, addresses, passwords and notes with the quotes, white space and encodings that editors and
+//! shells add.
 
 use std::fs;
 
@@ -53,11 +54,20 @@ fn quotes_and_white_space_around_a_value_are_stripped() {
     let run = || Run::without_url(["--key", KEY, "--", "sh", "-c", "echo $REDLOCK_RUN_LEASE_MS"]);
     for quoted in ["\"VALUE\"", "'VALUE'", "VALUE\r", " \"VALUE\"\r", "\u{feff}VALUE"] {
         let value = |text: &str| quoted.replace("VALUE", text);
-        let run = run().env("REDLOCK_RUN_URL", value(&server.url())).env("REDLOCK_RUN_TTL", value("7s"));
+        let run =
+            run().env("REDLOCK_RUN_URL", value(&server.url())).env("REDLOCK_RUN_TTL", value("7s"));
         run.env("REDLOCK_RUN_WAIT", value("1m")).finish().stdout("7000\n").expect_status(0);
         let run = Run::without_url(["--key", KEY, "--", "echo", "ran"]);
         assert_runs(run.env("REDIS_URL", value(&server.url())));
-        assert_runs(Run::without_url(["--url", &value(&server.url()), "--key", KEY, "--", "echo", "ran"]));
+        assert_runs(Run::without_url([
+            "--url",
+            &value(&server.url()),
+            "--key",
+            KEY,
+            "--",
+            "echo",
+            "ran",
+        ]));
     }
 }
 
@@ -65,7 +75,8 @@ fn quotes_and_white_space_around_a_value_are_stripped() {
 fn settings_and_password_files_may_use_windows_encodings() {
     let server = Server::start_with_password(PASSWORD);
     let file = server.dir().join("saved");
-    let settings = format!("REDLOCK_RUN_URL={}\r\nREDLOCK_RUN_PASSWORD={PASSWORD}\r\n", server.url());
+    let settings =
+        format!("REDLOCK_RUN_URL={}\r\nREDLOCK_RUN_PASSWORD={PASSWORD}\r\n", server.url());
     for saved in saved_on_windows(&settings) {
         fs::write(&file, saved).expect("a file");
         let run = Run::without_url(["--key", KEY, "--", "echo", "ran"]);
@@ -83,8 +94,10 @@ fn a_long_note_is_truncated_to_one_line_of_200_characters() {
     let server = Server::start();
     let note = format!("Mend it\n\n{}", "long ".repeat(100));
     let show = "redlock-run status --json job";
-    for run in [sh(&server, &["--note", &note], show), sh(&server, &[], show).env("REDLOCK_RUN_NOTE", &note)]
-    {
+    for run in [
+        sh(&server, &["--note", &note], show),
+        sh(&server, &[], show).env("REDLOCK_RUN_NOTE", &note),
+    ] {
         let outcome = run.env("REDLOCK_RUN_URL", server.url()).finish();
         let text = outcome.stdout_text();
         let state: serde_json::Value = serde_json::from_str(&text).expect("JSON");

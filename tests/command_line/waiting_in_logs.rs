@@ -34,7 +34,8 @@ fn a_long_wait_is_reported_once_where_stderr_is_a_log() {
     for (mut run, lines) in running {
         let outcome = run.finish();
         let text = outcome.stderr_text();
-        let names_the_holder = text.lines().all(|line| line.contains(&format!("lock '{KEY}' is held by")));
+        let names_the_holder =
+            text.lines().all(|line| line.contains(&format!("lock '{KEY}' is held by")));
         outcome.check(text.lines().count() == lines && names_the_holder, &format!("{lines} lines"));
         outcome.stderr(text).expect_status(0);
     }
@@ -47,5 +48,7 @@ fn a_standby_says_only_that_it_stands_by() {
     let line = format!("{JOURNAL}; exec redlock-run --standby --key job -- true");
     let mut standby = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).spawn();
     standby.wait_for_stderr("standing by");
-    stays("there is one line", Duration::from_secs(13), || standby.stderr_so_far().lines().count() == 1);
+    stays("there is one line", Duration::from_secs(13), || {
+        standby.stderr_so_far().lines().count() == 1
+    });
 }

@@ -60,14 +60,18 @@ fn what_only_a_master_without_its_replica_has_done_is_no_success_even_when_it_is
 }
 
 #[test]
-fn a_run_whose_release_is_not_confirmed_exits_as_its_command_did_and_says_that_the_tick_may_run_again() {
+fn a_run_whose_release_is_not_confirmed_exits_as_its_command_did_and_says_that_the_tick_may_run_again()
+ {
     let group = group();
     let gate = Gate::new(&group.servers[0]);
     let script = format!("echo $$; {}; exit 3", gate.wait());
     let mut run = holding(&group, &["--once-per", "1h", "--ttl", "12s", "-k", "tick"], &script);
     group.cut_off_replicas();
     gate.open();
-    run.finish().stderr_contains("another host may run this tick again").any_output().expect_status(3);
+    run.finish()
+        .stderr_contains("another host may run this tick again")
+        .any_output()
+        .expect_status(3);
 }
 
 #[test]
@@ -75,9 +79,14 @@ fn a_user_who_may_not_wait_for_replicas_can_still_stop_free_and_forget() {
     let group = group();
     acquire(&group, "forced");
     let _job = holding(&group, &["--ttl", "10s", "-k", "running"], SLEEPS);
-    group.servers[0].redis.send(&["ACL", "SETUSER", "operator", "on", ">pw", "~*", "+@all", "-wait"]);
-    for args in [&["forget", "finished"][..], &["release", "--force", "forced"], &["stop", "running"]] {
-        let run = at(&group, args).env("REDLOCK_RUN_SENTINEL", format!("redis://operator:pw@{MASTER}"));
+    group.servers[0]
+        .redis
+        .send(&["ACL", "SETUSER", "operator", "on", ">pw", "~*", "+@all", "-wait"]);
+    for args in
+        [&["forget", "finished"][..], &["release", "--force", "forced"], &["stop", "running"]]
+    {
+        let run =
+            at(&group, args).env("REDLOCK_RUN_SENTINEL", format!("redis://operator:pw@{MASTER}"));
         run.finish().any_output().expect_status(0);
     }
 }
@@ -85,7 +94,8 @@ fn a_user_who_may_not_wait_for_replicas_can_still_stop_free_and_forget() {
 #[test]
 fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
     let group = group();
-    let (waiters, master) = (Waiters::at(group.urls(), &group.servers[..1]), &group.servers[0].redis);
+    let (waiters, master) =
+        (Waiters::at(group.urls(), &group.servers[..1]), &group.servers[0].redis);
     let holder = waiters.holding(&["--sentinel", MASTER, "--ttl", "5m"]);
     let runs = waiters.several(3, &["--sentinel", MASTER, "-q"]);
     group.cut_off_replicas();
@@ -93,8 +103,11 @@ fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
     stalls::watch();
     let released = Instant::now();
     end(holder);
-    wait_until("a waiter has tried to take the lock", SOON, || master.get("job:fence") != fencing_token);
-    // The waiter asks again 300 ms before an offer of the lock ends, so a longer stall rightly costs it its place.
+    wait_until("a waiter has tried to take the lock", SOON, || {
+        master.get("job:fence") != fencing_token
+    });
+    // The waiter asks again 300 ms before an offer of the lock ends, so a longer stall rightly
+    // costs it its place.
     let has_stalled = || stalls::since(released) > Duration::from_millis(250);
     stays("the first waiter has its entry", Duration::from_secs(2), || {
         waiters.has(&runs[0]) || has_stalled()
@@ -111,11 +124,15 @@ fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
 #[test]
 fn a_further_slot_is_used_only_if_the_replica_of_the_first_confirms_that_there_is_no_pause() {
     let cluster = Cluster::start(1);
-    let masters =
-        |key: &String| [key.clone(), format!("{key}:slot:2")].map(|it| cluster.initial_master_of(&it));
-    let key =
-        (0..1000).map(|number| format!("job{number}")).find(|key| masters(key) == [0, 1]).expect("a key");
-    let run = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(0)).finish();
+    let masters = |key: &String| {
+        [key.clone(), format!("{key}:slot:2")].map(|it| cluster.initial_master_of(&it))
+    };
+    let key = (0..1000)
+        .map(|number| format!("job{number}"))
+        .find(|key| masters(key) == [0, 1])
+        .expect("a key");
+    let run =
+        |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(0)).finish();
     run(&["acquire", "--wait", "20s", "--ttl", "1h", &key]).any_output().expect_status(0);
     let in_second_slot = || run(&["-n", "--slots", "2", "-k", &key, "true"]);
     in_second_slot().expect_status(0);

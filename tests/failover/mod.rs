@@ -1,6 +1,7 @@
 //! Masters that are replaced by their replicas.
 //!
-//! These tests mostly wait. Tests start in the order of their names, so here they wait while others work.
+//! These tests mostly wait. Tests start in the order of their names, so here they wait while others
+//! work.
 
 /// What a master alone has done is not reported as a success.
 mod confirmation;

@@ -1,7 +1,8 @@
 //! Network partitions while nested runs hold the lock together.
 //!
-//! A nested run can raise the TTL on a master that is cut off. The other runs must not take that TTL for confirmed. Only
-//! Valkey and Redis 7.2 or later can show this, because their `WAIT` passes on a connection that has written nothing.
+//! A nested run can raise the TTL on a master that is cut off. The other runs must not take that
+//! TTL for confirmed. Only Valkey and Redis 7.2 or later can show this, because their `WAIT` passes
+//! on a connection that has written nothing.
 
 use std::time::Duration;
 
@@ -31,7 +32,9 @@ impl Nesting {
         let first = match self {
             Self::Longer => nested("12s") + "sleep 600",
             Self::Six => nested("8s").repeat(6) + "sleep 600",
-            Self::Refused => format!("until [ -e cut ]; do sleep 0.05; done; {}true", nested("10m -n")),
+            Self::Refused => {
+                format!("until [ -e cut ]; do sleep 0.05; done; {}true", nested("10m -n"))
+            }
         };
         format!("{first}; {RUNS_FOREVER}")
     }
@@ -50,12 +53,16 @@ impl Nesting {
         let cluster = start_cluster(&network);
         let owner = cluster.initial_master_of(KEY);
         let run = |host: usize, job: &str| {
-            network.on(host, || run(OUTER_TTL, &[], &network.address(host), cluster.servers[0].dir(), job))
+            network.on(host, || {
+                run(OUTER_TTL, &[], &network.address(host), cluster.servers[0].dir(), job)
+            })
         };
         let mut holder = run(owner, &self.job(""));
         holder.job();
         let mut waiter = run((owner + 1) % 3, "true");
-        wait_until("the run waits for the lock", SOON, || cluster.servers[owner].redis.calls("blpop") > 0);
+        wait_until("the run waits for the lock", SOON, || {
+            cluster.servers[owner].redis.calls("blpop") > 0
+        });
         assert_takeover(&network, &cluster.servers, &[owner], &mut holder, &mut waiter, trial);
     }
 }

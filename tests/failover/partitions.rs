@@ -1,8 +1,10 @@
-//! Network partitions: the master is cut off with a minority of the hosts, and the majority elects a new one.
+//! Network partitions: the master is cut off with a minority of the hosts, and the majority elects
+//! a new one.
 //!
 //! The job runs on the minority side. It must be dead before the majority grants its lock again.
 //!
-//! `REDLOCK_DEFAULTS=1 REDLOCK_TRIALS=10` runs ten partitions at random times with Redis's default settings.
+//! `REDLOCK_DEFAULTS=1 REDLOCK_TRIALS=10` runs ten partitions at random times with Redis's default
+//! settings.
 
 use std::ops::Range;
 use std::path::Path;
@@ -33,8 +35,8 @@ fn lease() -> Duration {
 /// A job that ends only when it is killed.
 pub(super) const RUNS_FOREVER: &str = "while :; do sleep 0.05; done";
 
-/// Starts a Redis that the other hosts of the test network can reach. Its user `blind` may not ask which replicas have
-/// confirmed.
+/// Starts a Redis that the other hosts of the test network can reach. Its user `blind` may not ask
+/// which replicas have confirmed.
 fn redis(options: &[&str]) -> Server {
     let reachable = ["--bind", "0.0.0.0", "--protected-mode", "no", "--port", "6379"];
     let blind = ["--user", "blind", "on", ">pw", "~*", "+@all", "-info"];
@@ -44,14 +46,15 @@ fn redis(options: &[&str]) -> Server {
 /// Starts a run on the current host. Its job ignores TERM, and fails if another job is running.
 pub(super) fn run(ttl: Duration, options: &[&str], urls: &str, dir: &Path, job: &str) -> Running {
     let ttl = format!("{}s", ttl.as_secs());
-    let script =
-        format!("trap '' TERM; exec 9>alone; flock -n 9 || {{ echo overlap; exit 1; }}; echo $$; {job}");
+    let script = format!(
+        "trap '' TERM; exec 9>alone; flock -n 9 || {{ echo overlap; exit 1; }}; echo $$; {job}"
+    );
     let args = [&["--key", KEY, "--ttl", &ttl], options, &["--", "sh", "-c", &script]].concat();
     Run::without_url(args).env("REDLOCK_RUN_URL", urls).in_dir(dir).spawn()
 }
 
-/// Cuts `hosts` off while the job of `holder` runs. Asserts that `waiter`, on the other side, takes over without
-/// overlap. The file `cut` tells the job that the partition has begun.
+/// Cuts `hosts` off while the job of `holder` runs. Asserts that `waiter`, on the other side, takes
+/// over without overlap. The file `cut` tells the job that the partition has begun.
 pub(super) fn assert_takeover(
     network: &Network,
     servers: &[Server],
@@ -72,7 +75,8 @@ pub(super) fn assert_takeover(
     network.cut_off(hosts);
     std::fs::write(servers[0].dir().join("cut"), "").expect("a file for the job");
     let cut = Instant::now();
-    // By default, Sentinels wait three minutes for a replica that is cut off, and repeat a split vote after six.
+    // By default, Sentinels wait three minutes for a replica that is cut off, and repeat a split
+    // vote after six.
     let limit = if uses_defaults() { 3 * FAILOVER_LIMIT } else { FAILOVER_LIMIT };
     wait_until("a replica takes over", limit, || {
         sleep(Duration::from_millis(200));
@@ -80,7 +84,10 @@ pub(super) fn assert_takeover(
     });
     let failover = cut.elapsed();
     wait_until("the other side runs the job", limit, || waiter.status().is_some());
-    println!("trial {trial}: a new master after {failover:.0?}, the next job after {:.0?}", cut.elapsed());
+    println!(
+        "trial {trial}: a new master after {failover:.0?}, the next job after {:.0?}",
+        cut.elapsed()
+    );
     let outcome = waiter.finish();
     outcome.check(!outcome.stdout_text().contains("overlap"), "one job at a time");
     outcome.any_output().expect_status(0);
@@ -123,18 +130,25 @@ impl SentinelNetwork {
             )
         };
         let (master, majority) = (network.address(0), watchers.len() / 2 + 1);
-        let settings =
-            format!("protected-mode no\nsentinel monitor {MASTER} {master} 6379 {majority}\n{timeouts}");
+        let settings = format!(
+            "protected-mode no\nsentinel monitor {MASTER} {master} 6379 {majority}\n{timeouts}"
+        );
         let start = |host: usize| {
             let address = network.address(host);
-            network.on(host, || Sentinel::start(servers[0].dir(), (&address, 26379), &settings, None))
+            network
+                .on(host, || Sentinel::start(servers[0].dir(), (&address, 26379), &settings, None))
         };
         let sentinels: Vec<_> = watchers.clone().map(start).collect();
-        wait_until("each Sentinel knows all replicas and Sentinels", Duration::from_secs(60), || {
-            let knows =
-                |(one, host): (&Sentinel, _)| network.on(host, || one.knows(replicas.len(), watchers.len()));
-            sentinels.iter().zip(watchers.clone()).all(knows)
-        });
+        wait_until(
+            "each Sentinel knows all replicas and Sentinels",
+            Duration::from_secs(60),
+            || {
+                let knows = |(one, host): (&Sentinel, _)| {
+                    network.on(host, || one.knows(replicas.len(), watchers.len()))
+                };
+                sentinels.iter().zip(watchers.clone()).all(knows)
+            },
+        );
         Self { network, servers, sentinels, watchers }
     }
 
@@ -144,7 +158,14 @@ impl SentinelNetwork {
     }
 
     /// A run with this `login`, which names only the Sentinels on the hosts `named`.
-    fn run_as(&self, login: &str, host: usize, named: Range<usize>, ttl: Duration, job: &str) -> Running {
+    fn run_as(
+        &self,
+        login: &str,
+        host: usize,
+        named: Range<usize>,
+        ttl: Duration,
+        job: &str,
+    ) -> Running {
         let urls: Vec<_> = named.map(|host| self.network.address(host)).collect();
         let options = ["--sentinel", &format!("redis://{login}{MASTER}"), "-w", "10m"];
         self.network.on(host, || run(ttl, &options, &urls.join(" "), self.servers[0].dir(), job))
@@ -207,7 +228,11 @@ fn jobs_do_not_overlap_when_a_replica_with_priority_0_is_cut_off_too() {
     in_parallel(trials(2), |trial| {
         let setup = SentinelNetwork::start_with(&[&["--replica-priority", "0"], &[]], 2..5);
         let ttl = lease().max(Duration::from_secs(16));
-        setup.assert_takeover(setup.run_as(login(trial), 0, 2..5, ttl, RUNS_FOREVER), &[0, 1], trial);
+        setup.assert_takeover(
+            setup.run_as(login(trial), 0, 2..5, ttl, RUNS_FOREVER),
+            &[0, 1],
+            trial,
+        );
     });
 }
 
@@ -245,7 +270,8 @@ fn jobs_do_not_overlap_when_only_a_replica_without_failover_follows() {
         backup.send(&["CLUSTER", "REPLICATE", &master.query::<String>(&["CLUSTER", "MYID"])]);
         wait_until("both replicas follow", SOON, || {
             master.query::<String>(&["CLUSTER", "NODES"]).contains("nofailover")
-                && master.query::<String>(&["INFO", "replication"]).matches("state=online").count() == 2
+                && master.query::<String>(&["INFO", "replication"]).matches("state=online").count()
+                    == 2
         });
         let run = |host: usize, job| {
             let url = format!("redis://{}{}", login(trial), network.address(host));
@@ -257,7 +283,14 @@ fn jobs_do_not_overlap_when_only_a_replica_without_failover_follows() {
         master.send(&["CLIENT", "KILL", "TYPE", "replica", "USER", "default"]);
         let mut waiter = run(other, "true");
         sleep(lease() / 2);
-        assert_takeover(&network, &cluster.servers, &[owner, other + 3], &mut holder, &mut waiter, trial);
+        assert_takeover(
+            &network,
+            &cluster.servers,
+            &[owner, other + 3],
+            &mut holder,
+            &mut waiter,
+            trial,
+        );
     });
 }
 
@@ -272,12 +305,16 @@ fn jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master() {
         let owner = cluster.initial_master_of(KEY);
         let other_master = (owner + 1) % 3;
         let run = |host: usize, job| {
-            network.on(host, || run(lease(), &[], &network.address(host), cluster.servers[0].dir(), job))
+            network.on(host, || {
+                run(lease(), &[], &network.address(host), cluster.servers[0].dir(), job)
+            })
         };
         let mut holder = run(owner, RUNS_FOREVER);
         holder.job();
         let mut waiter = run(other_master, "true");
-        wait_until("the run waits for the lock", SOON, || cluster.servers[owner].redis.calls("blpop") > 0);
+        wait_until("the run waits for the lock", SOON, || {
+            cluster.servers[owner].redis.calls("blpop") > 0
+        });
         assert_takeover(&network, &cluster.servers, &[owner], &mut holder, &mut waiter, trial);
     });
 }
@@ -295,7 +332,8 @@ fn a_job_survives_the_failure_of_its_masters_replica() {
         let mut cluster = start_cluster(&network);
         let owner = cluster.initial_master_of(KEY);
         let dir = cluster.servers[0].dir().to_owned();
-        let mut holder = network.on(owner, || run(ttl, &[], &network.address(owner), &dir, RUNS_FOREVER));
+        let mut holder =
+            network.on(owner, || run(ttl, &[], &network.address(owner), &dir, RUNS_FOREVER));
         holder.job();
         cluster.servers[owner + 3].kill();
         stays("the job keeps running", ttl * 3 / 2, || holder.status().is_none());

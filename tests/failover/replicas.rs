@@ -86,7 +86,10 @@ fn a_replica_with_a_name_and_an_address_is_one_replica() {
     watched.wait_until_ready(1);
     // Only its id shows that name and address are one server.
     wait_until("each Sentinel has asked the replica for its id", SOON, || {
-        watched.sentinels.iter().all(|one| one.replicas().iter().all(|replica| !replica["runid"].is_empty()))
+        watched
+            .sentinels
+            .iter()
+            .all(|one| one.replicas().iter().all(|replica| !replica["runid"].is_empty()))
     });
     run(&watched.urls(), "10s").stdout("ran\n").expect_status(0);
     for _ in 0..10 {
@@ -105,7 +108,9 @@ fn an_unannounced_replica_must_confirm_until_it_is_known_to_be_dead() {
     });
     run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
     watched.servers[1].pause();
-    run(&watched.urls(), "0").stderr_contains("an unannounced replica, which may").expect_status(69);
+    run(&watched.urls(), "0")
+        .stderr_contains("an unannounced replica, which may")
+        .expect_status(69);
     run(&watched.urls(), "30s").stdout("ran\n").expect_status(0);
 }
 
@@ -122,16 +127,20 @@ fn a_hung_replica_with_priority_0_delays_no_lock() {
     run(&watched.urls(), "0").stderr_contains(&hung).expect_status(69);
 }
 
-/// For about a second of a manual failover, only the leading Sentinel knows that a replica was promoted. The others
-/// show that replica with the role of a master, as they show the old master after a failover.
+/// For about a second of a manual failover, only the leading Sentinel knows that a replica was
+/// promoted. The others show that replica with the role of a master, as they show the old master
+/// after a failover.
 #[test]
 fn a_replica_that_was_just_promoted_must_confirm() {
     let watched = SentinelGroup::start(2, None, None);
     let all_see = |fact: &str, value: &str, count: usize| {
-        let sees = |one: &Sentinel| one.replicas().iter().filter(|it| it[fact] == value).count() == count;
+        let sees =
+            |one: &Sentinel| one.replicas().iter().filter(|it| it[fact] == value).count() == count;
         watched.sentinels.iter().all(sees)
     };
-    wait_until("the Sentinels have asked both replicas", SOON, || all_see("master-host", "127.0.0.1", 2));
+    wait_until("the Sentinels have asked both replicas", SOON, || {
+        all_see("master-host", "127.0.0.1", 2)
+    });
     run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
     watched.servers[1].redis.send(&["REPLICAOF", "NO", "ONE"]);
     wait_until("the Sentinels see its new role", SOON, || all_see("role-reported", "master", 1));
@@ -143,7 +152,9 @@ fn a_replica_that_was_just_promoted_must_confirm() {
 fn a_slow_name_server_only_delays_the_sentinels() {
     with_slow_name(|| {
         let watched = SentinelGroup::start(0, None, None);
-        run(&watched.urls().replace("127.0.0.1", SLOW_NAME), "15s").stdout("ran\n").expect_status(0);
+        run(&watched.urls().replace("127.0.0.1", SLOW_NAME), "15s")
+            .stdout("ran\n")
+            .expect_status(0);
     });
 }
 

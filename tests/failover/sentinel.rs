@@ -12,7 +12,8 @@ use crate::support::{Run, in_parallel, trials, wait_until};
 /// `redlock-run --key job OPTIONS -- sh -c SCRIPT`, configured to use the Sentinels.
 fn run(watched: &SentinelGroup, options: &[&str], script: &str) -> Run {
     let job = ["--", "sh", "-c", script];
-    let run = Run::without_url(["--key", KEY, "--sentinel", MASTER].iter().chain(options).chain(&job));
+    let run =
+        Run::without_url(["--key", KEY, "--sentinel", MASTER].iter().chain(options).chain(&job));
     run.env("REDLOCK_RUN_URL", watched.urls())
 }
 
@@ -21,7 +22,8 @@ fn holder_and_waiter_survive_a_failover() {
     for _ in 0..trials(1) {
         let watched = SentinelGroup::start(2, None, None);
         let gate = Gate::new(&watched.servers[0]);
-        let mut holder = run(&watched, &["--ttl", "20s"], &format!("echo $$; {}", gate.wait())).spawn();
+        let mut holder =
+            run(&watched, &["--ttl", "20s"], &format!("echo $$; {}", gate.wait())).spawn();
         holder.job();
         let mut waiter = run(&watched, &[], "echo mine").spawn();
         wait_until("the waiter is blocked", SOON, || watched.servers[0].waiters() == 1);
@@ -35,8 +37,8 @@ fn holder_and_waiter_survive_a_failover() {
     }
 }
 
-/// Six clients compete for the lock throughout. In every second trial, replication is cut off 5 s before the failover.
-/// Each job also locks a file, which detects overlaps.
+/// Six clients compete for the lock throughout. In every second trial, replication is cut off 5 s
+/// before the failover. Each job also locks a file, which detects overlaps.
 #[test]
 fn jobs_never_overlap_during_a_failover() {
     in_parallel(trials(2), |trial| {
@@ -47,7 +49,9 @@ fn jobs_never_overlap_during_a_failover() {
             "until [ -e stop ]; do redlock-run -q --ttl 8s -w 60s --key {KEY} --sentinel {MASTER} -- \
              sh -c \"$JOB\" && echo done; done"
         );
-        let client = || Run::of("sh", ["-c", &script]).env("JOB", job).env("REDLOCK_RUN_URL", watched.urls());
+        let client = || {
+            Run::of("sh", ["-c", &script]).env("JOB", job).env("REDLOCK_RUN_URL", watched.urls())
+        };
         let mut clients: Vec<_> = (0..6).map(|_| client().in_dir(dir).spawn()).collect();
         clients[0].wait_for_stdout("done");
         if trial % 2 == 1 {
@@ -72,7 +76,8 @@ fn jobs_never_overlap_during_a_failover() {
     });
 }
 
-/// The old master still replies, but after a failover new runs would use a replica that lacks its locks.
+/// The old master still replies, but after a failover new runs would use a replica that lacks its
+/// locks.
 #[test]
 fn a_master_cut_off_from_its_replicas_neither_grants_nor_renews_locks() {
     for _ in 0..trials(1) {

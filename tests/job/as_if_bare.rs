@@ -1,5 +1,5 @@
-//! What the job is sent, and what others see of its descriptors: each case runs bare and wrapped, with and without a
-//! terminal, and must give the same log.
+//! What the job is sent, and what others see of its descriptors: each case runs bare and wrapped,
+//! with and without a terminal, and must give the same log.
 
 use std::fs;
 use std::process::Command;
@@ -13,7 +13,8 @@ use crate::support::pty::Pty;
 use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Process, Run, Server, proc, wait_until};
 
-/// Logs each signal that it gets, and exits at RTMAX. It sets handlers, as a signal that is ignored needs one.
+/// Logs each signal that it gets, and exits at RTMAX. It sets handlers, as a signal that is ignored
+/// needs one.
 const LOGS_SIGNALS: &str = r#"
 #include <signal.h>
 #include <stdio.h>
@@ -41,12 +42,15 @@ struct Way {
 
 const WRAPPERS: [&str; 3] = ["", "redlock-run --key job --", "redlock-run --key job --no-guard --"];
 
-/// Runs `script` in each way, with the wrapper in `$R`, and hands `check` its shell and its directory.
+/// Runs `script` in each way, with the wrapper in `$R`, and hands `check` its shell and its
+/// directory.
 fn in_each_way(script: &str, check: impl Fn(Way, &Process, &JobDir)) {
     let server = Server::start();
     for (wrapper, on_terminal) in WRAPPERS.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let (way, dir) = (Way { wrapper, on_terminal }, JobDir::new());
-        let run = Run::of("sh", ["-c", script]).env("REDLOCK_RUN_URL", server.url()).env("R", way.wrapper);
+        let run = Run::of("sh", ["-c", script])
+            .env("REDLOCK_RUN_URL", server.url())
+            .env("R", way.wrapper);
         let run = run.in_dir(dir.path());
         if way.on_terminal {
             let mut pty = Pty::spawn(run.into_command());
@@ -60,11 +64,13 @@ fn in_each_way(script: &str, check: impl Fn(Way, &Process, &JobDir)) {
     }
 }
 
-/// Starts [`LOGS_SIGNALS`] after `before`, and expects that `send` makes it log `expected` and nothing more.
+/// Starts [`LOGS_SIGNALS`] after `before`, and expects that `send` makes it log `expected` and
+/// nothing more.
 fn assert_gets(before: &str, send: impl Fn(&Process), expected: &str) {
     let built = JobDir::new();
     built.script("job.c", LOGS_SIGNALS);
-    let compiled = Command::new("cc").args(["-o", "job", "job.c"]).current_dir(built.path()).status();
+    let compiled =
+        Command::new("cc").args(["-o", "job", "job.c"]).current_dir(built.path()).status();
     assert!(compiled.expect("a C compiler, which Rust needs too").success());
     let script = format!("exec {before} $R {}/job >log", built.path().display());
     in_each_way(&script, |way, process, dir| {
@@ -94,8 +100,20 @@ fn a_signal_that_was_ignored_at_the_start_ends_no_wait_and_hands_no_tick_over() 
     let server = Server::start();
     let holder = holding(&server, &[]);
     let job = "import signal, sys; signal.signal(15, lambda *_: sys.exit()); print('ready', flush=True); signal.pause()";
-    let line =
-        ["redlock-run", "-q", "--key", KEY, "--once-per", "1h", "-w", "1m", "--", "python3", "-c", job];
+    let line = [
+        "redlock-run",
+        "-q",
+        "--key",
+        KEY,
+        "--once-per",
+        "1h",
+        "-w",
+        "1m",
+        "--",
+        "python3",
+        "-c",
+        job,
+    ];
     let run = Run::of("env", ["--ignore-signal=TERM"].iter().chain(&line));
     let mut run = run.env("REDLOCK_RUN_URL", server.url()).spawn();
     wait_until("it waits", SOON, || server.waiters() > 0);
@@ -118,7 +136,8 @@ fn no_cont_follows_a_signal_to_a_job_that_is_not_stopped() {
 #[test]
 fn a_stopped_child_of_the_job_is_continued_so_that_it_can_end() {
     let (server, dir) = (Server::start(), JobDir::new());
-    let script = "sh -c 'trap \"echo cleaned; exit\" TERM; kill -STOP $$; echo missed' & echo $!; wait";
+    let script =
+        "sh -c 'trap \"echo cleaned; exit\" TERM; kill -STOP $$; echo missed' & echo $!; wait";
     let mut run = sh(&server, &["--kill-after", "1m"], script).in_dir(dir.path()).spawn();
     let child = run.job();
     wait_until("the child is stopped", SOON, || child.state() == 'T');
@@ -186,7 +205,8 @@ fn a_flock_ends_when_the_job_closes_its_descriptor() {
     });
 }
 
-/// Such a lock belongs to the process, which is now the wrapper, and ends when that closes any descriptor of the file.
+/// Such a lock belongs to the process, which is now the wrapper, and ends when that closes any
+/// descriptor of the file.
 #[test]
 fn a_posix_lock_of_the_caller_lasts_as_long_as_the_job() {
     let lock = "import fcntl, os, sys; fd = os.open('file', os.O_CREAT | os.O_RDWR); \
@@ -196,8 +216,11 @@ fn a_posix_lock_of_the_caller_lasts_as_long_as_the_job() {
          $R sh -c 'echo >log; until [ -s done ]; do sleep 0.02; done' 8>>file 9>other"
     );
     in_each_way(&script, |way, process, dir| {
-        let has_other = || proc::open_files(process.pid).iter().any(|(_, to)| to.ends_with("other"));
-        wait_until("it has settled", SOON, || dir.has("log") && (way.wrapper.is_empty() || !has_other()));
+        let has_other =
+            || proc::open_files(process.pid).iter().any(|(_, to)| to.ends_with("other"));
+        wait_until("it has settled", SOON, || {
+            dir.has("log") && (way.wrapper.is_empty() || !has_other())
+        });
         let rival = Run::of("python3", ["-c", lock]).in_dir(dir.path()).finish();
         rival.stderr_contains("BlockingIOError").expect_status(1);
         dir.script("done", "yes");
@@ -212,6 +235,8 @@ fn the_guard_has_a_command_line_of_its_own() {
     for run in [&holder, &waiter] {
         let file = format!("/proc/{}/cmdline", guard_of(&run.wrapper()).pid);
         let line = || fs::read_to_string(&file).expect("a running guard");
-        wait_until("ps shows the guard as such", SOON, || line().trim_end_matches('\0') == "redlock-guard");
+        wait_until("ps shows the guard as such", SOON, || {
+            line().trim_end_matches('\0') == "redlock-guard"
+        });
     }
 }

@@ -1,8 +1,8 @@
-//! redlock-run as process 1 of a container: default signal actions do not apply, it adopts all orphans, and its exit
-//! kills every other process.
+//! redlock-run as process 1 of a container: default signal actions do not apply, it adopts all
+//! orphans, and its exit kills every other process.
 //!
-//! (With `KillMode=control-group`, systemd sends TERM to both the job and the wrapper, which forwards it, so the job
-//! gets it twice. The manual therefore recommends `KillMode=mixed`.)
+//! (With `KillMode=control-group`, systemd sends TERM to both the job and the wrapper, which
+//! forwards it, so the job gets it twice. The manual therefore recommends `KillMode=mixed`.)
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -32,8 +32,8 @@ fn process_1(dir: &JobDir) -> Process {
     wrapper
 }
 
-/// Signals process 1 from inside the container, as `docker exec … kill` does. The kernel drops signals that process 1
-/// does not handle.
+/// Signals process 1 from inside the container, as `docker exec … kill` does. The kernel drops
+/// signals that process 1 does not handle.
 fn signal_from_inside(wrapper: &Process, signal: &str) {
     let target = wrapper.pid.to_string();
     let line = format!("kill -{signal} 1");
@@ -170,7 +170,9 @@ fn a_signal_ends_process_1_while_redis_does_not_answer() {
     let mut run = spawn_as_init(&server, &dir, &[], "echo ran");
     let wrapper = process_1(&dir);
     wait_until("the wrapper has opened a socket", SOON, || {
-        proc::open_files(wrapper.pid).iter().any(|(_, to)| to.to_string_lossy().starts_with("socket:"))
+        proc::open_files(wrapper.pid)
+            .iter()
+            .any(|(_, to)| to.to_string_lossy().starts_with("socket:"))
     });
     wrapper.signal(SIGTERM);
     let outcome = run.finish();
@@ -186,8 +188,12 @@ fn two_signals_abort_a_hanging_release_in_process_1() {
     let server = Server::start();
     let dir = JobDir::new();
     let gate = Gate::new(&server);
-    let mut run =
-        spawn_as_init(&server, &dir, &["--ttl", "60s"], &format!("echo ready; {}; exit 3", gate.wait()));
+    let mut run = spawn_as_init(
+        &server,
+        &dir,
+        &["--ttl", "60s"],
+        &format!("echo ready; {}; exit 3", gate.wait()),
+    );
     run.wait_for_stdout("ready\n");
     let wrapper = process_1(&dir);
     let leader = proc::children(guard_of(&wrapper).pid).remove(0);
@@ -197,7 +203,9 @@ fn two_signals_abort_a_hanging_release_in_process_1() {
     wait_until("the leader is reaped", SOON, || leader.stat().is_none());
     for _ in 0..2 {
         wrapper.signal(SIGTERM);
-        wait_until("the signal is received", SOON, || wrapper.is_dead() || pending_signals(&wrapper) == 0);
+        wait_until("the signal is received", SOON, || {
+            wrapper.is_dead() || pending_signals(&wrapper) == 0
+        });
     }
     run.finish().stdout("ready\n").stderr_contains("gave up releasing").expect_status(3);
 }
@@ -217,7 +225,8 @@ fn orphans_of_the_job_are_reaped_and_do_not_affect_the_exit_status() {
     let server = Server::start();
     let dir = JobDir::new();
     let gate = Gate::new(&server);
-    let orphans = "for i in 1 2 3 4 5 6 7 8; do (sh -c \"exit $i\" &); (setsid sh -c \"exit $i\" &); done";
+    let orphans =
+        "for i in 1 2 3 4 5 6 7 8; do (sh -c \"exit $i\" &); (setsid sh -c \"exit $i\" &); done";
     let script = format!("{orphans}; echo ready; {}; {orphans}; exit 42", gate.wait());
     let mut run = spawn_as_init(&server, &dir, &[], &script);
     run.wait_for_stdout("ready\n");
@@ -312,14 +321,16 @@ fn unrelated_orphans_are_not_signalled_with_the_job() {
     for guard_option in [&[][..], &["--no-guard"][..]] {
         let server = Server::start();
         let dir = JobDir::new();
-        let script = "trap 'echo asked' TERM; echo ready; while :; do tail -f /dev/null & wait; done";
+        let script =
+            "trap 'echo asked' TERM; echo ready; while :; do tail -f /dev/null & wait; done";
         let options = [&["--ttl", "8s"][..], guard_option].concat();
         let mut run = spawn_as_init(&server, &dir, &options, script);
         run.wait_for_stdout("ready\n");
         spawn_orphan(&process_1(&dir), &dir, BYSTANDER);
         let witness = dir.one("sleep");
         server.redis.send(&["DEL", KEY]);
-        // Check during the job's 2 s grace period. After it, process 1 exits and the kernel kills the witness, too.
+        // Check during the job's 2 s grace period. After it, process 1 exits and the kernel kills
+        // the witness, too.
         run.wait_for_stdout("asked\n");
         untouched(&witness);
         run.finish().any_output().expect_status(79);

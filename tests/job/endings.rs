@@ -1,6 +1,7 @@
-//! A run ends in this order: the leader exits, then its *leftovers* (the job's other processes), then the wrapper
-//! releases the lock and exits. Normally the wrapper waits only for the leader. If a signal asked the job to stop, it
-//! also waits for the leftovers to clean up, and renews the lock meanwhile.
+//! A run ends in this order: the leader exits, then its *leftovers* (the job's other processes),
+//! then the wrapper releases the lock and exits. Normally the wrapper waits only for the leader. If
+//! a signal asked the job to stop, it also waits for the leftovers to clean up, and renews the lock
+//! meanwhile.
 //!
 //! The plain cases are in `release`: a job or its subshell that cleans up keeps the lock, leftovers
 //! get KILL after `--kill-after`, a daemon lives on and is not waited for.
@@ -12,7 +13,9 @@ use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM};
 use crate::support::freezer::Freezer;
 use crate::support::job_dir::guard_of;
 use crate::support::jobs::{Gate, KEY, SLEEPS, sh};
-use crate::support::lease::{assert_dead_before, assert_held_until_dead, end_of_lease, last_seen_alive};
+use crate::support::lease::{
+    assert_dead_before, assert_held_until_dead, end_of_lease, last_seen_alive,
+};
 use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Mode, Process, Proxy, Run, Running, Server, proc, wait_until};
 
@@ -31,7 +34,8 @@ fn leader_of(run: &Running) -> Process {
     proc::children(guard_of(&run.wrapper()).pid).remove(0)
 }
 
-/// How long `leftover` outlives `leader`. Never too low, since it counts from when the leader was last seen alive.
+/// How long `leftover` outlives `leader`. Never too low, since it counts from when the leader was
+/// last seen alive.
 fn survival_time(leftover: &Process, leader: &Process) -> Duration {
     let alive = last_seen_alive(std::slice::from_ref(leader));
     wait_until("the leftover is dead", SOON, || leftover.is_dead());
@@ -64,8 +68,8 @@ fn the_lock_is_renewed_while_a_subshell_cleans_up() {
     wait_until("the leader is dead at once", SOON, || leader.is_dead());
     let before = server.redis.calls("pexpire");
     assert_held_until_dead(&server, &[subshell]);
-    // The cleanup takes 5 s, with a renewal every (3000 − 32 − 75 − 750) / 3 = 714 ms. Requiring only half of them
-    // allows for a busy machine.
+    // The cleanup takes 5 s, with a renewal every (3000 − 32 − 75 − 750) / 3 = 714 ms. Requiring
+    // only half of them allows for a busy machine.
     let renewals = server.redis.calls("pexpire") - before;
     assert!(renewals >= 3, "only {renewals} renewals");
     assert!(dir.has("clean"));
@@ -77,9 +81,12 @@ fn the_lock_is_renewed_while_a_subshell_cleans_up() {
 fn kill_after_counts_from_the_leaders_death_not_from_the_signal() {
     let server = Server::start();
     let dir = JobDir::new();
-    // The leader takes longer than --kill-after to exit. Neither it nor its subshell may be killed meanwhile.
-    let script =
-        format!("trap 'sleep 1.5; exit 3' TERM; {}", CHILD_IGNORES_TERM.replace("wait", "wait; wait"));
+    // The leader takes longer than --kill-after to exit. Neither it nor its subshell may be killed
+    // meanwhile.
+    let script = format!(
+        "trap 'sleep 1.5; exit 3' TERM; {}",
+        CHILD_IGNORES_TERM.replace("wait", "wait; wait")
+    );
     let mut run = start_job(&server, &dir, &["--kill-after", "1s"], &script);
     let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
@@ -107,11 +114,14 @@ fn leftovers_may_clean_up_after_any_termination_signal() {
         let server = Server::start();
         let dir = JobDir::new();
         let name = signal.as_str().trim_start_matches("SIG");
-        // A command started with `&` ignores INT and QUIT and cannot trap them; env restores the defaults.
-        let cleanup =
-            format!("trap \"sleep 1; echo >clean; exit 0\" {name}; echo ready; while :; do sleep 0.02; done");
-        let script =
-            format!("ulimit -c 0; exec 2>/dev/null; env --default-signal sh -c '{cleanup}' & exec sleep 600");
+        // A command started with `&` ignores INT and QUIT and cannot trap them; env restores the
+        // defaults.
+        let cleanup = format!(
+            "trap \"sleep 1; echo >clean; exit 0\" {name}; echo ready; while :; do sleep 0.02; done"
+        );
+        let script = format!(
+            "ulimit -c 0; exec 2>/dev/null; env --default-signal sh -c '{cleanup}' & exec sleep 600"
+        );
         let mut run = start_job(&server, &dir, &["--ttl", "6s"], &script);
         let leader = leader_of(&run);
         let leftover = proc::children(leader.pid).remove(0);
@@ -130,7 +140,10 @@ fn leftovers_keep_running_if_the_job_survives_hup_and_exits_normally() {
         let dir = JobDir::new();
         let gate = Gate::new(&server);
         let worker = "(trap '' HUP; exec tail -f /dev/null) &";
-        let script = format!("exec 2>/dev/null; trap 'echo again' HUP; {worker} echo ready; {}", gate.wait());
+        let script = format!(
+            "exec 2>/dev/null; trap 'echo again' HUP; {worker} echo ready; {}",
+            gate.wait()
+        );
         let options = [&["--kill-after", "200ms", "--once-per", "1h"][..], options].concat();
         let mut run = start_job(&server, &dir, &options, &script);
         let worker = dir.one("tail");
@@ -163,8 +176,10 @@ fn leftovers_are_reported_only_with_verbose() {
     let dir = JobDir::new();
     let run = sh(&server, &["-v"], "tail -f /dev/null & exit 0").in_dir(dir.path());
     let outcome = run.finish();
-    let reported =
-        outcome.stderr_text().lines().any(|line| line.contains("left") || line.contains("still run"));
+    let reported = outcome
+        .stderr_text()
+        .lines()
+        .any(|line| line.contains("left") || line.contains("still run"));
     outcome.check(reported, "a line about the leftover");
     outcome.any_output().expect_status(0);
     sh(&server, &[], "tail -f /dev/null & exit 0").in_dir(dir.path()).finish().expect_status(0);
@@ -200,7 +215,8 @@ fn a_second_signal_reaches_leftovers_after_the_leader_has_died() {
 fn losing_the_lock_during_cleanup_kills_leftovers_and_exits_79() {
     let server = Server::start();
     let dir = JobDir::new();
-    let mut run = start_job(&server, &dir, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
+    let mut run =
+        start_job(&server, &dir, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
     let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     wait_until("the leader is dead", SOON, || leader.is_dead());
@@ -214,13 +230,15 @@ fn losing_the_lock_during_cleanup_kills_leftovers_and_exits_79() {
 fn leftovers_are_dead_before_the_lease_ends_when_redis_hangs() {
     let server = Server::start();
     let dir = JobDir::new();
-    let mut run = start_job(&server, &dir, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
+    let mut run =
+        start_job(&server, &dir, &["--ttl", "3s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
     let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     wait_until("the leader is dead", SOON, || leader.is_dead());
     let end = end_of_lease(&server);
     server.pause();
-    // At most one renewal can come between reading `end` and the pause. It adds (3000 − 32 − 75 − 750) / 3 = 714 ms.
+    // At most one renewal can come between reading `end` and the pause. It adds (3000 − 32 − 75
+    // − 750) / 3 = 714 ms.
     assert_dead_before(end + Duration::from_millis(714), &[leftover]);
     run.finish().any_output().expect_status(79);
 }
@@ -242,7 +260,8 @@ fn killing_the_wrapper_during_cleanup_kills_leftovers() {
 fn killing_the_guard_during_cleanup_kills_leftovers_and_releases_the_lock() {
     let server = Server::start();
     let dir = JobDir::new();
-    let mut run = start_job(&server, &dir, &["--ttl", "60s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
+    let mut run =
+        start_job(&server, &dir, &["--ttl", "60s", "--kill-after", "60s"], CHILD_IGNORES_TERM);
     let (leader, leftover) = (leader_of(&run), dir.one("tail"));
     run.signal(SIGTERM);
     wait_until("the leader is dead", SOON, || leader.is_dead());
@@ -322,7 +341,9 @@ fn unkillable_leftovers_are_reported_and_the_lock_is_not_released() {
 /// timeout(1) creates a process group, which the forwarded signal does not reach.
 #[test]
 fn a_command_under_timeout_ends_before_the_lock_is_released() {
-    for (on_term, cleans_up) in [("trap \"\" TERM; sleep 0.3; echo >clean; exit", true), ("", false)] {
+    for (on_term, cleans_up) in
+        [("trap \"\" TERM; sleep 0.3; echo >clean; exit", true), ("", false)]
+    {
         let (server, dir) = (Server::start(), JobDir::new());
         dir.script("job", &format!("trap '{on_term}' TERM; echo $$; while :; do sleep 0.02; done"));
         let script = "timeout 1h sh job || exit 75";

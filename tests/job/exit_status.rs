@@ -68,7 +68,8 @@ fn a_shell_sees_128_plus_the_signal() {
 fn a_wrapper_that_dies_of_quit_leaves_no_core() {
     let server = Server::start();
     // The job's own limit is 0, so any core here is the wrapper's.
-    let line = "ulimit -c unlimited; exec redlock-run --key job -- sh -c 'ulimit -c 0; kill -QUIT $$'";
+    let line =
+        "ulimit -c unlimited; exec redlock-run --key job -- sh -c 'ulimit -c 0; kill -QUIT $$'";
     let run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
     let outcome = run.in_dir(server.dir()).finish();
     outcome.check(!outcome.dumped_core(), "no core");
@@ -136,7 +137,10 @@ fn a_shell_line_as_the_command_exits_127_and_suggests_sh_c() {
 #[test]
 fn option_c_runs_a_shell_command() {
     let server = Server::start();
-    Run::on(&server, ["--key", KEY, "-c", "echo a; exit 7"]).finish().stdout("a\n").expect_status(7);
+    Run::on(&server, ["--key", KEY, "-c", "echo a; exit 7"])
+        .finish()
+        .stdout("a\n")
+        .expect_status(7);
 }
 
 #[test]
@@ -146,7 +150,9 @@ fn a_busy_lock_is_distinguishable_from_a_job_that_exits_75() {
     server.redis.send(&["SET", KEY, "foreign"]);
     // Unlike the job's 75, a busy lock prints a message, and -E can change its status.
     sh(&server, &["-n"], "exit 75").finish().stderr_contains("job").expect_status(75);
-    for (code, options) in [(0, ["-n", "-E", "0"]), (255, ["-n", "-E", "255"]), (9, ["-n", "-E", "9"])] {
+    for (code, options) in
+        [(0, ["-n", "-E", "0"]), (255, ["-n", "-E", "255"]), (9, ["-n", "-E", "9"])]
+    {
         sh(&server, &options, "echo ran").finish().any_output().expect_status(code);
     }
     sh(&server, &["-w", "300ms", "-E", "9"], "echo ran")

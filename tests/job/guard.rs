@@ -1,7 +1,8 @@
-//! The guard: the job's whole process tree is dead before the lease ends, even if the wrapper or the guard is killed or
-//! stopped.
+//! The guard: the job's whole process tree is dead before the lease ends, even if the wrapper or
+//! the guard is killed or stopped.
 //!
-//! `deadline` tests that the job dies in time when Redis is killed, stopped, unreachable or very slow.
+//! `deadline` tests that the job dies in time when Redis is killed, stopped, unreachable or very
+//! slow.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -23,8 +24,8 @@ mod pauses;
 /// Failures between acquiring the lock and starting the job.
 mod starts;
 
-/// A job of seven processes that all ignore TERM: the leader, a child and an orphan, a child and an orphan in their own
-/// sessions, and a child and an orphan with an empty environment.
+/// A job of seven processes that all ignore TERM: the leader, a child and an orphan, a child and an
+/// orphan in their own sessions, and a child and an orphan with an empty environment.
 const TREE: &str = "trap '' TERM; sleep 600 & (sleep 600 &) ; setsid sleep 600 & (setsid sleep 600 &) ; \
                     env -i sleep 600 & (env -i setsid sleep 600 &) ; exec sleep 600";
 const TREE_SIZE: usize = 7;
@@ -35,15 +36,22 @@ fn tree_that_dies_on_term() -> String {
 }
 
 /// Prints its pid. On TERM it prints "bye" and exits.
-const PRINTS_BYE_ON_TERM: &str = "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
+const PRINTS_BYE_ON_TERM: &str =
+    "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
 
-/// A lease of 3 s has a drift of 32 ms, a margin of 75 ms and a grace period of 750 ms. So TERM comes 2143 ms and KILL
-/// 2893 ms after it was granted, and it is renewed every (3000 − 32 − 75 − 750) / 3 = 714 ms.
+/// A lease of 3 s has a drift of 32 ms, a margin of 75 ms and a grace period of 750 ms. So TERM
+/// comes 2143 ms and KILL 2893 ms after it was granted, and it is renewed every (3000 − 32 − 75
+/// − 750) / 3 = 714 ms.
 const TTL: &str = "3s";
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(714);
 
 /// Starts `script` under the lock, and waits until all [`TREE_SIZE`] processes run.
-fn start_tree(server: &Server, dir: &JobDir, options: &[&str], script: &str) -> (Running, Vec<Process>) {
+fn start_tree(
+    server: &Server,
+    dir: &JobDir,
+    options: &[&str],
+    script: &str,
+) -> (Running, Vec<Process>) {
     let run = sh(server, options, script).in_dir(dir.path()).spawn();
     let tree = dir.all("sleep", TREE_SIZE);
     (run, tree)
@@ -73,7 +81,8 @@ fn the_whole_tree_ends_at_once_when_the_wrapper_is_killed() {
     let guard = guard_of(&run.wrapper());
     let killed = SystemTime::now();
     run.signal(SIGKILL);
-    // TERM is sent at once. The limit of 1 s allows for a busy machine and is well below the grace period of 5 s.
+    // TERM is sent at once. The limit of 1 s allows for a busy machine and is well below the grace
+    // period of 5 s.
     assert_dead_before(killed + Duration::from_secs(1), &tree);
     assert_no_job_left(&dir);
     wait_until("the guard releases the lock", SOON, || !server.redis.exists(KEY));
@@ -100,8 +109,8 @@ fn the_tree_dies_within_the_lease_when_the_wrapper_is_killed() {
     assert_no_job_left(&dir);
 }
 
-/// The guard takes a snapshot of the tree 250 ms before the deadline. With a lease this short, the snapshot is due as
-/// soon as the job starts.
+/// The guard takes a snapshot of the tree 250 ms before the deadline. With a lease this short, the
+/// snapshot is due as soon as the job starts.
 #[test]
 fn with_a_very_short_lease_the_tree_dies_when_the_wrapper_is_killed() {
     let server = Server::start();
@@ -177,8 +186,8 @@ fn a_tick_runs_again_if_its_job_died_with_the_guard() {
     sh(&server, &tick, "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
-/// A documented limit: if wrapper and guard are killed together, the kernel kills only the leader. Its descendants keep
-/// running.
+/// A documented limit: if wrapper and guard are killed together, the kernel kills only the leader.
+/// Its descendants keep running.
 #[test]
 fn the_leader_dies_when_wrapper_and_guard_are_killed_together() {
     let server = Server::start();
@@ -223,7 +232,8 @@ fn without_a_guard_a_lost_lock_still_ends_the_whole_tree() {
 fn the_tree_dies_when_the_wrapper_is_killed_during_the_grace_period() {
     let server = Server::start();
     let dir = JobDir::new();
-    let script = format!("trap 'echo asked' TERM; (trap '' TERM; {TREE}) & while :; do sleep 0.05; done");
+    let script =
+        format!("trap 'echo asked' TERM; (trap '' TERM; {TREE}) & while :; do sleep 0.05; done");
     let run = sh(&server, &["--ttl", TTL], &script).in_dir(dir.path()).spawn();
     wait_until("the whole tree runs", SOON, || dir.named("sleep").len() >= TREE_SIZE);
     let end = end_of_lease(&server);
@@ -235,8 +245,8 @@ fn the_tree_dies_when_the_wrapper_is_killed_during_the_grace_period() {
     wait_until("no process is left", SOON, || dir.jobs().is_empty());
 }
 
-/// Each process lives for 30 ms, forks the next one into a new session, and exits. So neither a process group nor a
-/// list of pids covers the job.
+/// Each process lives for 30 ms, forks the next one into a new session, and exits. So neither a
+/// process group nor a list of pids covers the job.
 #[test]
 fn a_job_that_keeps_forking_into_new_sessions_dies_within_the_lease() {
     let server = Server::start();
@@ -259,7 +269,8 @@ fn a_nested_run_dies_with_the_outer_wrapper() {
     let server = Server::start();
     let dir = JobDir::new();
     dir.script("job", TREE);
-    let args = ["--ttl", TTL, "--key", KEY, "redlock-run", "--ttl", TTL, "--key", "inner", "sh", "./job"];
+    let args =
+        ["--ttl", TTL, "--key", KEY, "redlock-run", "--ttl", TTL, "--key", "inner", "sh", "./job"];
     let run = Run::on(&server, args).in_dir(dir.path()).spawn();
     let tree = dir.all("sleep", TREE_SIZE);
     let guards = proc::descendants(run.pid());
@@ -269,7 +280,8 @@ fn a_nested_run_dies_with_the_outer_wrapper() {
     wait_until("neither guard is left", SOON, || guards.iter().all(Process::is_dead));
 }
 
-/// A process manager does this after its stop timeout. The guard survives because it has its own group.
+/// A process manager does this after its stop timeout. The guard survives because it has its own
+/// group.
 #[test]
 fn the_tree_dies_when_the_callers_process_group_is_killed() {
     let server = Server::start();
@@ -280,7 +292,11 @@ fn the_tree_dies_when_the_callers_process_group_is_killed() {
     let tree = dir.all("sleep", TREE_SIZE);
     let wrapper = dir.one("redlock-run");
     let guard = guard_of(&wrapper);
-    assert_eq!(wrapper.stat().map(|stat| stat.pgrp), Some(wrapper.pid), "the wrapper must lead its group");
+    assert_eq!(
+        wrapper.stat().map(|stat| stat.pgrp),
+        Some(wrapper.pid),
+        "the wrapper must lead its group"
+    );
     killpg(Pid::from_raw(wrapper.pid), SIGKILL).expect("the group exists");
     assert_dead_before(end_of_lease(&server), &tree);
     assert_no_job_left(&dir);
@@ -342,19 +358,26 @@ fn the_guard_drops_the_callers_files_cwd_and_group_and_blocks_signals() {
     // KILL (9) and STOP (19) cannot be blocked, and the C library reserves 32 and 33.
     let unblockable = 1 << 8 | 1 << 18 | 0b11 << 31;
     assert_eq!(blocked | unblockable, u64::MAX, "{blocked:x}");
-    let (wrapper, stat) =
-        (run.wrapper().stat().expect("a running process"), guard.stat().expect("a running process"));
-    assert_eq!((stat.pgrp, stat.session), (guard.pid, wrapper.session), "a group in the caller's session");
+    let (wrapper, stat) = (
+        run.wrapper().stat().expect("a running process"),
+        guard.stat().expect("a running process"),
+    );
+    assert_eq!(
+        (stat.pgrp, stat.session),
+        (guard.pid, wrapper.session),
+        "a group in the caller's session"
+    );
 }
 
-/// If the caller's process group is orphaned, the job's must be too. Otherwise TSTP would stop a job that no shell can
-/// resume. See `src/child/guard.rs`.
+/// If the caller's process group is orphaned, the job's must be too. Otherwise TSTP would stop a
+/// job that no shell can resume. See `src/child/guard.rs`.
 #[test]
 fn the_guard_leaves_the_session_if_the_callers_group_is_orphaned() {
     let server = Server::start();
     let dir = JobDir::new();
     let args = ["redlock-run", "--key", KEY, "sleep", "600"];
-    let run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let run =
+        Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     let job = dir.one("sleep");
     let guard = guard_of(&run.wrapper());
     let session = |process: &Process| process.stat().expect("a running process").session;

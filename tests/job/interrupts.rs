@@ -1,4 +1,5 @@
-//! A signal that arrives before the job starts ends the run at once, and leaves no process or key behind.
+//! A signal that arrives before the job starts ends the run at once, and leaves no process or key
+//! behind.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -84,8 +85,8 @@ fn a_signal_during_acquisition_leaves_no_process_or_key() {
     for number in 0..200 {
         let signal = TERMINATING_SIGNALS[number % TERMINATING_SIGNALS.len()];
         let mut run = sh(&server, &[], SLEEPS).spawn();
-        // A random time in the first 12 ms, while the run starts, connects, acquires the lock and spawns the job. These
-        // steps offer no condition to wait for.
+        // A random time in the first 12 ms, while the run starts, connects, acquires the lock and
+        // spawns the job. These steps offer no condition to wait for.
         thread::sleep(random_below(Duration::from_millis(12)));
         let sent = Instant::now();
         run.signal(signal);

@@ -1,5 +1,6 @@
-//! Unusual jobs and systems: a killed shell, a job in its own session, threads that outlive the main thread, other
-//! users, no /proc, no /dev, a forbidden system call. The lock is never released before the job has ended.
+//! Unusual jobs and systems: a killed shell, a job in its own session, threads that outlive the
+//! main thread, other users, no /proc, no /dev, a forbidden system call. The lock is never released
+//! before the job has ended.
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -9,9 +10,13 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::support::job_dir::chmod;
 use crate::support::jobs::{KEY, SLEEPS, sh};
-use crate::support::lease::{assert_held_until_dead, assert_renews_on_a_new_connection, await_renewal};
+use crate::support::lease::{
+    assert_held_until_dead, assert_renews_on_a_new_connection, await_renewal,
+};
 use crate::support::wait::{SOON, stays};
-use crate::support::{JobDir, Process, Proxy, Run, Running, Server, container, tools, trials, wait_until};
+use crate::support::{
+    JobDir, Process, Proxy, Run, Running, Server, container, tools, trials, wait_until,
+};
 
 /// A run of `script` in its own mount namespace, which the shell command `setup` changes first.
 fn in_changed_mounts(server: &Server, setup: &str, options: &str, script: &str) -> Run {
@@ -27,9 +32,11 @@ fn when_the_jobs_shell_is_killed_its_children_end_before_the_lock_is_free() {
         [("KILL", "exec sleep 600"), ("SEGV", "trap '' TERM; while :; do sleep 0.05; done")]
     {
         let dir = JobDir::new();
-        let script = format!("ulimit -c 0; ({child}) & echo $!; read -r _ <gate; kill -{signal} $$");
+        let script =
+            format!("ulimit -c 0; ({child}) & echo $!; read -r _ <gate; kill -{signal} $$");
         fs::write(dir.path().join("go"), "").expect("a file");
-        nix::unistd::mkfifo(&dir.path().join("gate"), nix::sys::stat::Mode::S_IRWXU).expect("a fifo");
+        nix::unistd::mkfifo(&dir.path().join("gate"), nix::sys::stat::Mode::S_IRWXU)
+            .expect("a fifo");
         let mut run = sh(&server, &["--kill-after", "500ms"], &script).in_dir(dir.path()).spawn();
         let child = run.job();
         fs::write(dir.path().join("gate"), "\n").expect("the shell reads it");
@@ -40,7 +47,8 @@ fn when_the_jobs_shell_is_killed_its_children_end_before_the_lock_is_free() {
     }
 }
 
-/// setsid(1) forks and exits at once if it leads a process group. Its command would then run without the lock.
+/// setsid(1) forks and exits at once if it leads a process group. Its command would then run
+/// without the lock.
 #[test]
 fn a_job_that_is_started_by_setsid_keeps_the_lock_and_gets_signals() {
     if nix::unistd::getpgrp().as_raw() == 0 {
@@ -60,7 +68,8 @@ fn a_job_that_is_started_by_setsid_keeps_the_lock_and_gets_signals() {
     assert!(job.is_dead() && !server.redis.exists(KEY));
 }
 
-/// `/proc` shows such a process as a zombie, although another thread still runs. This one is also in its own session.
+/// `/proc` shows such a process as a zombie, although another thread still runs. This one is also
+/// in its own session.
 #[test]
 fn a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost() {
     let Some(python) = tools::python() else { return };
@@ -82,7 +91,9 @@ fn a_process_whose_main_thread_has_exited_is_killed_when_the_lock_is_lost() {
     server.redis.send(&["DEL", KEY]);
     run.finish().any_output().expect_status(79);
     let beats = dir.read("beats");
-    stays("the thread has stopped writing", Duration::from_millis(300), || dir.read("beats") == beats);
+    stays("the thread has stopped writing", Duration::from_millis(300), || {
+        dir.read("beats") == beats
+    });
 }
 
 #[test]
@@ -96,8 +107,8 @@ fn without_proc_nothing_is_started() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// Without /dev, the closed descriptors cannot be opened on /dev/null. If the Redis connection got one of their
-/// numbers, messages would be written to it.
+/// Without /dev, the closed descriptors cannot be opened on /dev/null. If the Redis connection got
+/// one of their numbers, messages would be written to it.
 #[test]
 fn with_standard_descriptors_closed_no_message_is_written_to_redis() {
     if !container::possible() {
@@ -112,7 +123,8 @@ fn with_standard_descriptors_closed_no_message_is_written_to_redis() {
     assert!(sent.contains("EVAL") && !sent.contains("redlock-run: "), "{sent}");
 }
 
-/// A server and a directory that every user can access. Returns `None` without root, which switching users requires.
+/// A server and a directory that every user can access. Returns `None` without root, which
+/// switching users requires.
 fn set_up_for_all_users() -> Option<(Server, JobDir)> {
     let (server, dir) = tools::root().then(|| (Server::start(), JobDir::new()))?;
     for path in [server.dir(), dir.path()] {
@@ -133,14 +145,20 @@ fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
     fs::copy("/usr/bin/setpriv", &sudo).expect("a copy");
     chmod(&sudo, 0o4755);
     let program = crate::support::scratch::program();
-    let line = format!("exec {program} --ttl 2s --key {KEY} -- ./sudo --reuid=0 --clear-groups sleep 600");
+    let line =
+        format!("exec {program} --ttl 2s --key {KEY} -- ./sudo --reuid=0 --clear-groups sleep 600");
     let args = ["--reuid=65534", "--clear-groups", "sh", "-c", &line];
-    let mut run = Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let mut run =
+        Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     let job = dir.one("sleep");
     server.redis.send(&["DEL", KEY]);
     let outcome = run.finish();
     job.signal(SIGKILL);
-    outcome.stderr_contains("runs as another user").stderr_contains("hint: ").any_output().expect_status(79);
+    outcome
+        .stderr_contains("runs as another user")
+        .stderr_contains("hint: ")
+        .any_output()
+        .expect_status(79);
 }
 
 /// The renewer thread cannot start while the user's processes are at their limit.
@@ -157,10 +175,12 @@ fn a_run_that_is_briefly_at_the_process_limit_keeps_its_lease() {
     other.job();
     // That process, the wrapper, the guard and the job make four.
     let program = crate::support::scratch::program();
-    let mut run = as_user(&format!("ulimit -u 4; exec {program} --ttl 10s --key {KEY} -c '{SLEEPS}'"));
+    let mut run =
+        as_user(&format!("ulimit -u 4; exec {program} --ttl 10s --key {KEY} -c '{SLEEPS}'"));
     run.job();
     // The thread is due after 0.1 s.
-    let threads = || fs::read_dir(format!("/proc/{}/task", run.pid())).expect("the wrapper runs").count();
+    let threads =
+        || fs::read_dir(format!("/proc/{}/task", run.pid())).expect("the wrapper runs").count();
     stays("the wrapper has one thread", Duration::from_millis(500), || threads() == 1);
     other.signal(SIGKILL);
     other.finish().any_output().expect_signal(SIGKILL);
@@ -177,17 +197,21 @@ fn at_the_process_limit_a_renewal_tries_the_last_known_address() {
     chmod(dir.path(), 0o755);
     let reuid = format!("--reuid={}", 62_000 + std::process::id() % 1000);
     let as_user = |args: &[&str]| {
-        Run::of("setpriv", [&[&*reuid, "--regid=65534", "--clear-groups"], args].concat()).in_dir(dir.path())
+        Run::of("setpriv", [&[&*reuid, "--regid=65534", "--clear-groups"], args].concat())
+            .in_dir(dir.path())
     };
-    let (program, url) = (crate::support::scratch::program(), format!("localhost:{}", server.port()));
-    let mut run = as_user(&[program, "--url", &url, "--ttl", "4s", "--key", KEY, "-c", SLEEPS]).spawn();
+    let (program, url) =
+        (crate::support::scratch::program(), format!("localhost:{}", server.port()));
+    let mut run =
+        as_user(&[program, "--url", &url, "--ttl", "4s", "--key", KEY, "-c", SLEEPS]).spawn();
     run.job();
     await_renewal(&server);
     as_user(&["prlimit", "--nproc=1", "--pid", &run.pid().to_string()]).finish().expect_status(0);
     assert_renews_on_a_new_connection(&server);
 }
 
-/// A seccomp filter can forbid it. Without a subreaper, a process in its own session would outlive a lost lock.
+/// A seccomp filter can forbid it. Without a subreaper, a process in its own session would outlive
+/// a lost lock.
 #[test]
 fn the_run_exits_71_if_it_cannot_become_a_subreaper() {
     let Some(python) = tools::python() else { return };
@@ -211,11 +235,17 @@ fn the_run_exits_71_if_it_cannot_become_a_subreaper() {
     let hint = "hint: this host refuses prctl(PR_SET_CHILD_SUBREAPER)";
     outcome.stderr_contains(hint).expect_status(71);
     assert!(!server.redis.exists(KEY));
-    let check = Run::of(&python, ["-c", code, "redlock-run", "check"]).env("REDLOCK_RUN_URL", server.url());
-    let outcome = check.finish().stdout_contains("FAIL  host         no run can start here: cannot become");
+    let check =
+        Run::of(&python, ["-c", code, "redlock-run", "check"]).env("REDLOCK_RUN_URL", server.url());
+    let outcome =
+        check.finish().stdout_contains("FAIL  host         no run can start here: cannot become");
     outcome.stdout_contains(hint).expect_status(71);
     let cure = ["-c", code, "redlock-run", "acquire", "--ttl", "1m", KEY];
-    Run::of(&python, cure).env("REDLOCK_RUN_URL", server.url()).finish().any_output().expect_status(0);
+    Run::of(&python, cure)
+        .env("REDLOCK_RUN_URL", server.url())
+        .finish()
+        .any_output()
+        .expect_status(0);
 }
 
 /// For example a FIFO without a writer, or a file on a hung mount.
@@ -224,9 +254,11 @@ fn a_signal_ends_a_run_that_is_blocked_on_its_password_file() {
     let server = Server::start();
     let fifo = server.dir().join("password");
     nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).expect("a fifo");
-    let mut run = sh(&server, &["--password-file", fifo.to_str().expect("a path")], "echo ran").spawn();
+    let mut run =
+        sh(&server, &["--password-file", fifo.to_str().expect("a path")], "echo ran").spawn();
     wait_until("the run blocks opening the file", SOON, || {
-        fs::read_to_string(format!("/proc/{}/wchan", run.pid())).is_ok_and(|wchan| wchan.contains("fifo"))
+        fs::read_to_string(format!("/proc/{}/wchan", run.pid()))
+            .is_ok_and(|wchan| wchan.contains("fifo"))
             || run.started().elapsed() > Duration::from_secs(1)
     });
     run.signal(SIGTERM);
@@ -254,10 +286,12 @@ fn takeover(urls: &str, password: Option<&str>) -> Duration {
         run.spawn()
     };
     let dir = JobDir::new();
-    let mut holder = spawn(Run::without_url(["--key", KEY, "--", "sh", "-c", SLEEPS]).in_dir(dir.path()));
+    let mut holder =
+        spawn(Run::without_url(["--key", KEY, "--", "sh", "-c", SLEEPS]).in_dir(dir.path()));
     holder.job();
     let mut waiter: Running = spawn(Run::without_url(["-q", "--key", KEY, "--", "date", "+%s.%N"]));
-    // The waiter blocks after two requests. Sleep, because no one condition shows that for every kind of server.
+    // The waiter blocks after two requests. Sleep, because no one condition shows that for every
+    // kind of server.
     std::thread::sleep(Duration::from_millis(100));
     let killed = SystemTime::now();
     holder.signal(SIGKILL);
@@ -301,5 +335,7 @@ fn with_redis_down_the_guard_of_a_killed_run_gives_up_when_the_lease_expires() {
     run.job();
     server.kill();
     run.signal(SIGKILL);
-    wait_until("neither job nor guard is left", Duration::from_secs(10), || dir.processes().is_empty());
+    wait_until("neither job nor guard is left", Duration::from_secs(10), || {
+        dir.processes().is_empty()
+    });
 }

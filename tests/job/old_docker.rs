@@ -1,4 +1,5 @@
-//! Containers under Docker before 20.10.10, where the C library cannot start threads because `clone3` is forbidden.
+//! Containers under Docker before 20.10.10, where the C library cannot start threads because
+//! `clone3` is forbidden.
 
 use crate::support::jobs::{KEY, sh};
 use crate::support::wait::SOON;
@@ -14,7 +15,8 @@ fn the_lock_is_renewed_and_the_jobs_seccomp_state_is_unchanged() {
     // Use a host name, because the lookup needs a thread.
     let url = server.tcp_url().replace("127.0.0.1", "localhost");
     let script = format!("{PRINTS_SECCOMP_STATE}; sleep 4");
-    let mut run = sh(&server, &["--ttl", "2s"], &script).env("REDLOCK_RUN_URL", url).in_old_docker().spawn();
+    let mut run =
+        sh(&server, &["--ttl", "2s"], &script).env("REDLOCK_RUN_URL", url).in_old_docker().spawn();
     let before = server.redis.calls("pexpire");
     wait_until("the lease is renewed", SOON, || server.redis.calls("pexpire") > before);
     run.finish().stdout(direct.stdout_text()).expect_status(0);

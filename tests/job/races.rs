@@ -1,5 +1,5 @@
-//! Signals at awkward moments: while the job starts, while it exits, and during the release. Also signals that the job
-//! sends, and rarely used signals.
+//! Signals at awkward moments: while the job starts, while it exits, and during the release. Also
+//! signals that the job sends, and rarely used signals.
 //!
 //! See `interrupts` for signals that arrive while a run waits for the lock or acquires it.
 
@@ -7,7 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::libc;
-use nix::sys::signal::Signal::{self, SIGCONT, SIGHUP, SIGINT, SIGSTOP, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2};
+use nix::sys::signal::Signal::{
+    self, SIGCONT, SIGHUP, SIGINT, SIGSTOP, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2,
+};
 
 use crate::support::job_dir::{BYSTANDER, guard_of, sleeps, untouched};
 use crate::support::jobs::{COUNTS_SIGNALS, Gate, KEY, SLEEPS, sh};
@@ -34,9 +36,11 @@ fn no_signal_is_lost_while_the_job_is_started() {
         let wrapper = run.wrapper();
         let guard = guard_of(&wrapper);
         wait_until("the job is forked", SOON, || !proc::children(guard.pid).is_empty());
-        // Vary the delay in steps of 100 µs: there is no condition to wait for between fork and exec.
+        // Vary the delay in steps of 100 µs: there is no condition to wait for between fork and
+        // exec.
         thread::sleep(
-            Duration::from_micros(100) * u32::try_from(number / signals.len()).expect("a small number"),
+            Duration::from_micros(100)
+                * u32::try_from(number / signals.len()).expect("a small number"),
         );
         run.signal(signal);
         run.finish().expect_signal(signal);
@@ -61,7 +65,8 @@ fn a_signal_ignored_by_the_caller_stays_ignored() {
     let server = Server::start();
     let dir = JobDir::new();
     let line = "trap '' USR1 INT; exec redlock-run --key job sleep 600";
-    let mut run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let mut run =
+        Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     let job = dir.one("sleep");
     run.signal(SIGUSR1);
     run.signal(SIGINT);
@@ -118,7 +123,8 @@ fn a_signal_storm_while_the_job_dies_of_a_signal_does_not_change_the_status() {
 
 // During the release.
 
-/// Pauses Redis, then makes the job exit with 3, so the release hangs for 2 s. Returns the run and when its job exited.
+/// Pauses Redis, then makes the job exit with 3, so the release hangs for 2 s. Returns the run and
+/// when its job exited.
 fn start_hanging_release(server: &Server, stop_signal: Option<Signal>) -> (Running, Instant) {
     let gate = Gate::new(server);
     let script = format!("trap 'exit 3' TERM; echo $$; {}; exit 3", gate.wait());
@@ -136,7 +142,9 @@ fn start_hanging_release(server: &Server, stop_signal: Option<Signal>) -> (Runni
 /// Waits until the wrapper has no pending signal.
 fn wait_for_delivery(run: &Running) {
     let wrapper = run.wrapper();
-    wait_until("the signal is delivered", SOON, || wrapper.is_dead() || signal_mask(&wrapper, "ShdPnd") == 0);
+    wait_until("the signal is delivered", SOON, || {
+        wrapper.is_dead() || signal_mask(&wrapper, "ShdPnd") == 0
+    });
 }
 
 /// Half of the release timeout of 2 s: distinguishes an aborted release from one that timed out.
@@ -196,8 +204,7 @@ fn non_terminating_signals_do_not_abort_a_hanging_release() {
 #[test]
 fn two_signals_while_the_job_runs_do_not_abort_the_release() {
     let server = Server::start();
-    let script =
-        "trap 'n=$((n+1)); echo got $n' TERM; echo $$; until [ \"$n\" = 2 ]; do sleep 0.02; done; exit 3";
+    let script = "trap 'n=$((n+1)); echo got $n' TERM; echo $$; until [ \"$n\" = 2 ]; do sleep 0.02; done; exit 3";
     let mut run = sh(&server, &[], &format!("exec 2>/dev/null; {script}")).spawn();
     run.job();
     for number in 1..=2 {
@@ -225,8 +232,8 @@ fn a_job_that_stops_itself_in_its_tstp_handler_stops_the_wrapper() {
     run.finish().any_output().expect_signal(SIGTERM);
 }
 
-/// The wrapper must not mistake a later STOP, sent to the job alone, for the effect of the TSTP it forwarded. If the
-/// wrapper stopped too, it would lose the lock.
+/// The wrapper must not mistake a later STOP, sent to the job alone, for the effect of the TSTP it
+/// forwarded. If the wrapper stopped too, it would lose the lock.
 #[test]
 fn a_tstp_that_the_job_ignores_does_not_stop_the_wrapper_later() {
     let server = Server::start();
@@ -270,9 +277,13 @@ fn a_signal_that_the_job_sends_to_the_wrapper_does_not_come_back() {
 fn a_job_that_signals_its_group_does_not_affect_the_caller() {
     let server = Server::start();
     let dir = JobDir::new();
-    let line = format!("{BYSTANDER} & redlock-run --key job sh -c 'kill -TERM 0; sleep 600'; echo $?; wait");
-    let mut run =
-        Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let line = format!(
+        "{BYSTANDER} & redlock-run --key job sh -c 'kill -TERM 0; sleep 600'; echo $?; wait"
+    );
+    let mut run = Run::of("sh", ["-c", &line])
+        .env("REDLOCK_RUN_URL", server.url())
+        .in_dir(dir.path())
+        .spawn();
     run.wait_for_stdout("143\n");
     untouched(&dir.one("sleep"));
 }
@@ -362,7 +373,8 @@ fn a_signal_to_the_callers_group_reaches_the_job_once() {
     let script = "exec 2>/dev/null; trap 'echo term' TERM; trap 'echo end; exit 3' USR2; echo ready; \
                   while :; do sleep 0.02; done";
     let args = ["redlock-run", "--key", KEY, "sh", "-c", script];
-    let mut run = Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let mut run =
+        Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     run.wait_for_stdout("ready\n");
     let wrapper = dir.one("redlock-run");
     let group = wrapper.stat().expect("a running wrapper").pgrp;
@@ -393,8 +405,8 @@ fn tstp_stops_job_and_wrapper_and_cont_resumes_both() {
     run.finish().any_output().expect_signal(SIGTERM);
 }
 
-/// Under cron, a daemon or `setsid`, no shell could resume a stopped command. So the kernel discards TSTP, TTIN and
-/// TTOU from any sender, and a wrapped command must behave the same.
+/// Under cron, a daemon or `setsid`, no shell could resume a stopped command. So the kernel
+/// discards TSTP, TTIN and TTOU from any sender, and a wrapped command must behave the same.
 #[test]
 fn terminal_stop_signals_have_no_effect_in_an_orphaned_process_group() {
     let script = "for signal in TSTP TTIN TTOU; do kill -$signal $$; done

@@ -1,4 +1,5 @@
-//! `--signal-main`: the command's own process shuts its children down, and still none of them outlives the lease.
+//! `--signal-main`: the command's own process shuts its children down, and still none of them
+//! outlives the lease.
 
 use std::time::Duration;
 
@@ -24,14 +25,16 @@ struct Job {
 impl Job {
     fn start(options: &[&str], script: &str, sleepers: usize) -> Self {
         let (server, dir) = (Server::start(), JobDir::new());
-        let run = sh(&server, &[&["--signal-main"], options].concat(), script).in_dir(dir.path()).spawn();
+        let run =
+            sh(&server, &[&["--signal-main"], options].concat(), script).in_dir(dir.path()).spawn();
         Self { run, sleepers: dir.all("sleep", sleepers), dir, server }
     }
 
     /// Asks the job to end, without waiting for that.
     fn stop(&self, options: &[&str]) {
-        let _ =
-            Run::on(&self.server, [&["stop", "--wait", "1ms", KEY], options].concat()).finish().any_output();
+        let _ = Run::on(&self.server, [&["stop", "--wait", "1ms", KEY], options].concat())
+            .finish()
+            .any_output();
     }
 
     /// Waits until the lock is free, and checks that no process of the job is left then.
@@ -63,7 +66,9 @@ fn only_the_main_process_gets_a_signal_whatever_its_cause() {
     for ((_, cause), mut job) in causes.into_iter().zip(jobs) {
         cause(&job);
         job.run.wait_for_stdout("got it");
-        stays("the children live", Duration::from_millis(100), || !job.sleepers.iter().any(Process::is_dead));
+        stays("the children live", Duration::from_millis(100), || {
+            !job.sleepers.iter().any(Process::is_dead)
+        });
         job.sleepers.iter().for_each(untouched);
     }
 }
@@ -97,17 +102,21 @@ fn no_process_outlives_the_lease_of_a_killed_or_stopped_wrapper() {
     // The main process ignores TERM, dies of it, or exits and leaves its children behind.
     for on_term in ["''", "-", "exit"] {
         for signal in [SIGKILL, SIGSTOP] {
-            let script =
-                format!("trap '' TERM; sleep 600 & setsid sleep 600 & trap {on_term} TERM; sleep 600 & wait");
+            let script = format!(
+                "trap '' TERM; sleep 600 & setsid sleep 600 & trap {on_term} TERM; sleep 600 & wait"
+            );
             let job = Job::start(&["--ttl", "4s"], &script, 3);
             job.run.signal(signal);
             wait_until("the lock is free", SOON, || !job.server.redis.exists(KEY));
             // A process that has KILL pending may need a moment to die, but can no longer run.
             let has_kill_pending = |process: &Process| {
                 let pending = proc::status_field(process.pid, "ShdPnd");
-                pending.is_none_or(|mask| u64::from_str_radix(&mask, 16).expect("a mask") & 0x100 != 0)
+                pending
+                    .is_none_or(|mask| u64::from_str_radix(&mask, 16).expect("a mask") & 0x100 != 0)
             };
-            assert!(job.dir.jobs().iter().all(|process| has_kill_pending(process) || process.is_dead()));
+            assert!(
+                job.dir.jobs().iter().all(|process| has_kill_pending(process) || process.is_dead())
+            );
         }
     }
 }
@@ -115,8 +124,9 @@ fn no_process_outlives_the_lease_of_a_killed_or_stopped_wrapper() {
 #[test]
 fn no_process_outlives_a_run_that_has_lost_its_lock() {
     for on_term in ["''", "-", "exit"] {
-        let script =
-            format!("trap '' TERM; sleep 600 & setsid sleep 600 & trap {on_term} TERM; sleep 600 & wait");
+        let script = format!(
+            "trap '' TERM; sleep 600 & setsid sleep 600 & trap {on_term} TERM; sleep 600 & wait"
+        );
         let mut job = Job::start(&["--ttl", "4s", "--kill-after", "200ms"], &script, 3);
         job.server.redis.send(&["DEL", KEY]);
         job.run.finish().stderr_contains("lost lock").expect_status(79);
@@ -150,7 +160,8 @@ fn the_children_get_term_halfway_to_kill_if_the_main_process_exits() {
 /// The lease is renewed meanwhile, so its end is not the time of their KILL.
 #[test]
 fn a_short_lease_does_not_shorten_the_clean_up_of_the_children() {
-    let job = Job::start(&["--ttl", "3s", "--kill-after", "10m"], "trap exit TERM; sleep 600 & wait", 1);
+    let job =
+        Job::start(&["--ttl", "3s", "--kill-after", "10m"], "trap exit TERM; sleep 600 & wait", 1);
     job.run.signal(SIGTERM);
     job.dir.all("sh", 0);
     stays("the child lives", Duration::from_millis(3500), || !job.sleepers[0].is_dead());
@@ -172,7 +183,15 @@ fn cont_reaches_the_children() {
 #[test]
 fn ctrl_c_reaches_the_children() {
     let (server, dir) = (Server::start(), JobDir::new());
-    let args = ["--signal-main", "--key", KEY, "setsid", "sh", "-c", "trap : INT; sleep 600; echo child: $?"];
+    let args = [
+        "--signal-main",
+        "--key",
+        KEY,
+        "setsid",
+        "sh",
+        "-c",
+        "trap : INT; sleep 600; echo child: $?",
+    ];
     let mut terminal = Pty::spawn(Run::on(&server, args).in_dir(dir.path()).into_command());
     dir.one("sleep");
     terminal.write("\x03");

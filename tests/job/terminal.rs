@@ -1,5 +1,5 @@
-//! Job control, keys, prompts and modes, in a real terminal with a real shell. The job must behave as it does without
-//! redlock-run.
+//! Job control, keys, prompts and modes, in a real terminal with a real shell. The job must behave
+//! as it does without redlock-run.
 
 use nix::sys::signal::Signal::SIGUSR2;
 
@@ -27,11 +27,11 @@ mod scripts;
 
 /// Writes each signal it gets into the file `seen`; USR2 ends it.
 ///
-/// USR2 also serves as a barrier: the wrapper forwards signals in order, so a duplicate of an earlier signal would be
-/// logged before it.
+/// USR2 also serves as a barrier: the wrapper forwards signals in order, so a duplicate of an
+/// earlier signal would be logged before it.
 ///
-/// Python runs a handler after the interrupted system call. A signal that arrives just before the call is handled only
-/// when the call returns, so the sleeps are short.
+/// Python runs a handler after the interrupted system call. A signal that arrives just before the
+/// call is handled only when the call returns, so the sleeps are short.
 const SIGNAL_LOGGER: &str = "
 import os, signal, time
 seen = os.open('seen', os.O_WRONLY | os.O_CREAT | os.O_APPEND)
@@ -62,8 +62,8 @@ impl Terminal {
         Self { bash, dir, server }
     }
 
-    /// Types a `redlock-run` command and waits until its job, the program `name`, runs. Returns the wrapper and the
-    /// job.
+    /// Types a `redlock-run` command and waits until its job, the program `name`, runs. Returns the
+    /// wrapper and the job.
     #[track_caller]
     fn start_job(&mut self, line: &str, name: &str) -> (Process, Process) {
         self.bash.type_line(line);
@@ -85,7 +85,8 @@ impl Terminal {
         until_seen(&self.dir, line);
     }
 
-    /// Waits for the prompt and asserts that the shell owns the terminal. Returns the output before the prompt.
+    /// Waits for the prompt and asserts that the shell owns the terminal. Returns the output before
+    /// the prompt.
     #[track_caller]
     fn prompt(&mut self) -> String {
         let shown = self.bash.next_prompt();
@@ -115,8 +116,8 @@ fn finish_logger(dir: &JobDir, wrapper: &Process) -> String {
     dir.read("seen").replace("ready\n", "").replace("\nSIGUSR2", "").replace('\n', " ")
 }
 
-/// Triggers `event` while the wrapper hangs, and waits until the job logs `line`. If the wrapper wrongly forwards the
-/// signal too, that copy arrives later, so the kernel cannot merge the two.
+/// Triggers `event` while the wrapper hangs, and waits until the job logs `line`. If the wrapper
+/// wrongly forwards the signal too, that copy arrives later, so the kernel cannot merge the two.
 #[track_caller]
 fn while_wrapper_hangs(dir: &JobDir, wrapper: &Process, line: &str, event: impl FnOnce()) {
     let hung = Hung::new(wrapper);
@@ -128,12 +129,16 @@ fn while_wrapper_hangs(dir: &JobDir, wrapper: &Process, line: &str, event: impl 
 /// Waits until all `processes` are stopped by job control.
 #[track_caller]
 fn until_stopped(processes: &[&Process]) {
-    wait_until("all processes are stopped", SOON, || processes.iter().all(|process| process.state() == 'T'));
+    wait_until("all processes are stopped", SOON, || {
+        processes.iter().all(|process| process.state() == 'T')
+    });
 }
 
 #[track_caller]
 fn until_running(processes: &[&Process]) {
-    wait_until("all processes have resumed", SOON, || processes.iter().all(|process| process.state() == 'S'));
+    wait_until("all processes have resumed", SOON, || {
+        processes.iter().all(|process| process.state() == 'S')
+    });
 }
 
 /// Runs [`SIGNAL_LOGGER`] in a terminal with `redlock-run` as the session leader.

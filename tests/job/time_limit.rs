@@ -14,7 +14,8 @@ use crate::support::{JobDir, Run, Server, wait_until};
 
 const REACHED: &str = "has reached its time limit";
 
-/// A leader that ends at TERM, and three sleeps that ignore it: a child, a daemon, and a daemon without environment.
+/// A leader that ends at TERM, and three sleeps that ignore it: a child, a daemon, and a daemon
+/// without environment.
 pub(crate) const WITH_DAEMONS: &str = "trap '' TERM; sleep 600 & (setsid sleep 600 &); (setsid env -i sleep 600 &); trap 'exit 0' TERM; echo $$; wait";
 
 fn last_record(server: &Server) -> String {
@@ -24,8 +25,9 @@ fn last_record(server: &Server) -> String {
 #[test]
 fn a_job_that_ends_in_time_keeps_its_status_and_its_daemon() {
     let (server, dir) = (Server::start(), JobDir::new());
-    let mut run =
-        sh(&server, &["--time-limit", "1h"], "setsid sleep 600 & exit 3").in_dir(dir.path()).spawn();
+    let mut run = sh(&server, &["--time-limit", "1h"], "setsid sleep 600 & exit 3")
+        .in_dir(dir.path())
+        .spawn();
     run.finish().expect_status(3);
     dir.one("sleep");
     assert!(!last_record(&server).contains("cause"));
@@ -34,9 +36,11 @@ fn a_job_that_ends_in_time_keeps_its_status_and_its_daemon() {
 #[test]
 fn the_status_is_124_with_one_line_whatever_the_command_does() {
     let server = Server::start();
-    for script in
-        ["exec sleep 600", "trap 'exit 0' TERM; sleep 600 & wait", "trap 'exit 75' TERM; sleep 600 & wait"]
-    {
+    for script in [
+        "exec sleep 600",
+        "trap 'exit 0' TERM; sleep 600 & wait",
+        "trap 'exit 75' TERM; sleep 600 & wait",
+    ] {
         let outcome = sh(&server, &["--time-limit", "300ms", "-q"], script).finish();
         outcome.check(outcome.stderr_text().lines().count() == 1, "one line");
         outcome.check(outcome.took >= Duration::from_millis(300), "the whole limit");
@@ -48,15 +52,21 @@ fn the_status_is_124_with_one_line_whatever_the_command_does() {
         );
         assert!(!server.redis.exists(KEY));
     }
-    Run::on(&server, ["status", "--failed", KEY]).finish().stdout_contains(KEY).any_output().expect_status(1);
+    Run::on(&server, ["status", "--failed", KEY])
+        .finish()
+        .stdout_contains(KEY)
+        .any_output()
+        .expect_status(1);
 }
 
 #[test]
 fn the_shortest_limit_is_not_missed() {
     let server = Server::start();
     for guard in ["-q", "--no-guard"] {
-        let run =
-            Run::on(&server, ["--time-limit", "1ms", "--kill-after", "1h", guard, "-k", KEY, "sleep", "600"]);
+        let run = Run::on(
+            &server,
+            ["--time-limit", "1ms", "--kill-after", "1h", guard, "-k", KEY, "sleep", "600"],
+        );
         run.finish().stderr_contains(REACHED).expect_status(124);
     }
 }
@@ -87,7 +97,8 @@ fn the_wait_for_the_lock_does_not_count() {
 fn the_lock_is_renewed_until_kill_has_ended_the_last_daemon() {
     for more in [&[][..], &["--no-guard"], &["--on-lost", "warn"]] {
         let (server, dir) = (Server::start(), JobDir::new());
-        let options = [&["--time-limit", "1s", "--ttl", "2s", "--kill-after", "2500ms"], more].concat();
+        let options =
+            [&["--time-limit", "1s", "--ttl", "2s", "--kill-after", "2500ms"], more].concat();
         let mut run = sh(&server, &options, WITH_DAEMONS).in_dir(dir.path()).spawn();
         assert_held_until_dead(&server, &dir.all("sleep", 3));
         assert!(run.started().elapsed() >= Duration::from_millis(3500), "{more:?}");
@@ -99,7 +110,10 @@ fn the_lock_is_renewed_until_kill_has_ended_the_last_daemon() {
 #[test]
 fn each_process_gets_the_chosen_signal_once() {
     let (server, dir) = (Server::start(), JobDir::new());
-    dir.script("part", "trap 'echo $1; n=1' USR1; sleep 600 & until [ $n ]; do wait; done; sleep 0.2");
+    dir.script(
+        "part",
+        "trap 'echo $1; n=1' USR1; sleep 600 & until [ $n ]; do wait; done; sleep 0.2",
+    );
     let script = "setsid sh part daemon & sh part child & exec sh part leader";
     let options = ["--time-limit", "1s", "--signal", "USR1", "--kill-after", "1h"];
     let outcome = sh(&server, &options, script).in_dir(dir.path()).finish();
@@ -113,7 +127,11 @@ fn each_process_gets_the_chosen_signal_once() {
 fn the_tick_is_done() {
     let server = Server::start();
     let run = || {
-        sh(&server, &["--once-per", "1h", "--time-limit", "200ms"], "trap 'exit 75' TERM; sleep 600 & wait")
+        sh(
+            &server,
+            &["--once-per", "1h", "--time-limit", "200ms"],
+            "trap 'exit 75' TERM; sleep 600 & wait",
+        )
     };
     run().finish().stderr_contains(REACHED).expect_status(124);
     run().finish().expect_status(0);
@@ -148,11 +166,16 @@ fn the_wrapper_enforces_it_while_the_guard_hangs() {
 #[test]
 fn it_holds_after_the_lock_was_lost_with_on_lost_warn() {
     let server = Server::start();
-    let options = ["--time-limit", "2s", "--kill-after", "100ms", "--ttl", "500ms", "--on-lost", "warn"];
+    let options =
+        ["--time-limit", "2s", "--kill-after", "100ms", "--ttl", "500ms", "--on-lost", "warn"];
     let mut run = sh(&server, &options, IGNORES_TERM).spawn();
     run.job();
     server.redis.send(&["DEL", KEY]);
-    run.finish().stderr_contains("lost lock").stderr_contains(REACHED).any_output().expect_status(124);
+    run.finish()
+        .stderr_contains("lost lock")
+        .stderr_contains(REACHED)
+        .any_output()
+        .expect_status(124);
     assert!(last_record(&server).contains(r#""lost":true"#));
 }
 
@@ -215,8 +238,7 @@ fn a_stopped_job_is_continued_so_that_it_can_end() {
 #[test]
 fn on_a_terminal_the_command_can_prompt_and_its_caller_is_spared() {
     let (server, dir) = (Server::start(), JobDir::new());
-    let line =
-        "redlock-run -k job --time-limit 2s -c 'read a; echo \"got $a\"; sleep 600; :'; echo \"status $?\"";
+    let line = "redlock-run -k job --time-limit 2s -c 'read a; echo \"got $a\"; sleep 600; :'; echo \"status $?\"";
     let run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let (mut pty, began) = (Pty::spawn(run.into_command()), Instant::now());
     pty.write("word\n");
@@ -231,7 +253,8 @@ fn the_lock_is_kept_for_as_long_as_a_process_survives_kill() {
         return;
     };
     let server = Server::start();
-    let mut run = sh(&server, &["--time-limit", "1s", "--kill-after", "0", "--ttl", "2s"], SLEEPS).spawn();
+    let mut run =
+        sh(&server, &["--time-limit", "1s", "--kill-after", "0", "--ttl", "2s"], SLEEPS).spawn();
     freezer.take(&run.job());
     freezer.freeze();
     run.wait_for_stderr("is still running after SIGKILL");

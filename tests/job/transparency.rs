@@ -1,7 +1,8 @@
-//! The job cannot tell that it is wrapped: `/proc` shows the same state as for the command started directly.
+//! The job cannot tell that it is wrapped: `/proc` shows the same state as for the command started
+//! directly.
 //!
-//! See also `cli` (binary arguments and standard input), `exit_status` (scripts without `#!`, all exit codes) and
-//! `output` (captured output).
+//! See also `cli` (binary arguments and standard input), `exit_status` (scripts without `#!`, all
+//! exit codes) and `output` (captured output).
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -51,8 +52,15 @@ const STATUS: [&str; 21] = [
 ];
 
 /// Other files and links in `/proc/PID` that it must not change.
-const FILES: [&str; 7] =
-    ["limits", "oom_score_adj", "personality", "coredump_filter", "cgroup", "timerslack_ns", "cmdline"];
+const FILES: [&str; 7] = [
+    "limits",
+    "oom_score_adj",
+    "personality",
+    "coredump_filter",
+    "cgroup",
+    "timerslack_ns",
+    "cmdline",
+];
 const LINKS: [&str; 8] = ["cwd", "root", "exe", "ns/pid", "ns/mnt", "ns/net", "ns/user", "ns/ipc"];
 
 /// The properties of a process in `/proc`, by name.
@@ -60,8 +68,11 @@ type Snapshot = BTreeMap<String, String>;
 
 fn snapshot(process: &Process) -> Snapshot {
     let folder = Path::new("/proc").join(process.pid.to_string());
-    let text = |name: &str| fs::read(folder.join(name)).map_or_else(|_| "-".into(), |bytes| lossy(&bytes));
-    let link = |name: &str| fs::read_link(folder.join(name)).map_or_else(|_| "-".into(), |to| path_text(&to));
+    let text =
+        |name: &str| fs::read(folder.join(name)).map_or_else(|_| "-".into(), |bytes| lossy(&bytes));
+    let link = |name: &str| {
+        fs::read_link(folder.join(name)).map_or_else(|_| "-".into(), |to| path_text(&to))
+    };
     let mut actual = Snapshot::new();
     let status = text("status");
     for name in STATUS {
@@ -82,8 +93,10 @@ fn snapshot(process: &Process) -> Snapshot {
     }
     for (number, _) in proc::open_files(process.pid) {
         let info = text(&format!("fdinfo/{number}"));
-        let info: Vec<&str> =
-            info.lines().filter(|line| line.starts_with("flags") || line.starts_with("pos")).collect();
+        let info: Vec<&str> = info
+            .lines()
+            .filter(|line| line.starts_with("flags") || line.starts_with("pos"))
+            .collect();
         let target = link(&format!("fd/{number}"));
         // Each run has pipes of its own.
         let target = target.split_once(":[").map_or(target.as_str(), |(kind, _)| kind);
@@ -101,14 +114,20 @@ fn path_text(path: &Path) -> String {
 }
 
 /// Takes a snapshot of `sleep 600`, which the script `parent` starts as `"$@"`.
-fn snapshot_of_sleep(server: &Server, dir: &JobDir, parent: &str, under_the_lock: bool) -> Snapshot {
+fn snapshot_of_sleep(
+    server: &Server,
+    dir: &JobDir,
+    parent: &str,
+    under_the_lock: bool,
+) -> Snapshot {
     let script = format!("exec <in >>out 2>>err\n{parent}");
     let mut args = vec!["-c", &script, "sh"];
     if under_the_lock {
         args.extend([program(), "--key", KEY, "--"]);
     }
     args.extend(["sleep", "600"]);
-    let mut run = Run::of("sh", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    let mut run =
+        Run::of("sh", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
     let sleeper = dir.one("sleep");
     sleeps(&sleeper);
     let actual = snapshot(&sleeper);
@@ -118,7 +137,8 @@ fn snapshot_of_sleep(server: &Server, dir: &JobDir, parent: &str, under_the_lock
     actual
 }
 
-/// Asserts that the command's state is the same with and without redlock-run, for each script in `parents`.
+/// Asserts that the command's state is the same with and without redlock-run, for each script in
+/// `parents`.
 #[track_caller]
 fn assert_transparent(parents: &[&str]) {
     let server = Server::start();
@@ -145,7 +165,8 @@ fn a_plain_start_shows_no_difference() {
     assert_transparent(&["exec \"$@\""]);
 }
 
-/// Guards against installing a handler for a signal that the caller ignores (fish-shell/fish-shell#4007).
+/// Guards against installing a handler for a signal that the caller ignores
+/// (fish-shell/fish-shell#4007).
 #[test]
 fn ignored_and_blocked_signals_of_the_job_are_those_of_a_direct_run() {
     assert_transparent(&[
@@ -180,13 +201,18 @@ fn sighup_ignored_by_the_caller_stays_ignored() {
 #[test]
 fn the_exit_status_is_kept_if_the_caller_ignores_sigchld() {
     let server = Server::start();
-    let run = Run::of("env", ["--ignore-signal=CHLD", program(), "--key", KEY, "sh", "-c", "exit 7"]);
+    let run =
+        Run::of("env", ["--ignore-signal=CHLD", program(), "--key", KEY, "sh", "-c", "exit 7"]);
     run.env("REDLOCK_RUN_URL", server.url()).finish().expect_status(7);
 }
 
 #[test]
 fn a_start_in_a_new_session_shows_no_difference() {
-    assert_transparent(&["exec setsid \"$@\"", "setsid --wait \"$@\"", "setsid --wait nohup \"$@\" &\nwait"]);
+    assert_transparent(&[
+        "exec setsid \"$@\"",
+        "setsid --wait \"$@\"",
+        "setsid --wait nohup \"$@\" &\nwait",
+    ]);
 }
 
 #[test]
@@ -253,15 +279,21 @@ fn flags(of: impl AsFd) -> OFlag {
     OFlag::from_bits_retain(fcntl(of, FcntlArg::F_GETFL).expect("an open descriptor"))
 }
 
-/// `O_NONBLOCK` belongs to the open file description, so a change would affect every process that shares it.
+/// `O_NONBLOCK` belongs to the open file description, so a change would affect every process that
+/// shares it.
 #[test]
 fn the_blocking_mode_of_standard_descriptors_is_unchanged() {
     for blocking in [false, true] {
         let server = Server::start();
         let dir = JobDir::new();
-        let [(stdin, _to_stdin), (_from_stdout, stdout), (_from_stderr, stderr)] = [pipe(), pipe(), pipe()];
+        let [(stdin, _to_stdin), (_from_stdout, stdout), (_from_stderr, stderr)] =
+            [pipe(), pipe(), pipe()];
         for end in [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()] {
-            let mode = if blocking { flags(end) - OFlag::O_NONBLOCK } else { flags(end) | OFlag::O_NONBLOCK };
+            let mode = if blocking {
+                flags(end) - OFlag::O_NONBLOCK
+            } else {
+                flags(end) | OFlag::O_NONBLOCK
+            };
             fcntl(end, FcntlArg::F_SETFL(mode)).expect("an open descriptor");
         }
         let current_flags = || [flags(&stdin), flags(&stdout), flags(&stderr)];
@@ -282,7 +314,8 @@ fn the_blocking_mode_of_standard_descriptors_is_unchanged() {
     }
 }
 
-/// Runs the program with exactly these arguments and this environment, which no shell would pass on.
+/// Runs the program with exactly these arguments and this environment, which no shell would pass
+/// on.
 fn execute(dir: &JobDir, arguments: &[&[u8]], environment: &[&[u8]]) -> Child {
     let strings = |all: &[&[u8]]| -> Vec<CString> {
         all.iter().map(|bytes| CString::new(*bytes).expect("no zero byte")).collect()
@@ -302,7 +335,11 @@ fn execute(dir: &JobDir, arguments: &[&[u8]], environment: &[&[u8]]) -> Child {
     };
     let mut command = Command::new("/nowhere");
     // tail(1) complains about each of its odd arguments.
-    command.current_dir(dir.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .current_dir(dir.path())
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     // SAFETY: between fork and exec only execve(2) is called, on memory allocated before the fork.
     unsafe { command.pre_exec(run) };
     command.spawn().expect("the program to start")
@@ -354,8 +391,10 @@ fn the_environment_is_unchanged_except_for_the_documented_variables() {
         caller_env.iter().map(|entry| lossy(entry)).collect::<Vec<_>>()
     });
     assert_eq!(kept, caller_env, "byte for byte, in their order");
-    let names: Vec<String> =
-        added.iter().map(|entry| lossy(entry.split(|byte| *byte == b'=').next().expect("a name"))).collect();
+    let names: Vec<String> = added
+        .iter()
+        .map(|entry| lossy(entry.split(|byte| *byte == b'=').next().expect("a name")))
+        .collect();
     let mut sorted = names.clone();
     sorted.sort();
     let expected = ["FENCING_TOKEN", "HELD", "KEY", "LEASE_MS", "TOKEN"];
@@ -370,15 +409,20 @@ fn inherited_redlock_run_variables_are_replaced_not_duplicated() {
     let server = Server::start();
     let dir = JobDir::new();
     let url = format!("REDLOCK_RUN_URL={}", server.url());
-    let given: [&[u8]; 4] =
-        [url.as_bytes(), b"REDLOCK_RUN_KEY=older", b"REDLOCK_RUN_FENCING_TOKEN=1", b"REDLOCK_RUN_LEASE_MS=1"];
+    let given: [&[u8]; 4] = [
+        url.as_bytes(),
+        b"REDLOCK_RUN_KEY=older",
+        b"REDLOCK_RUN_FENCING_TOKEN=1",
+        b"REDLOCK_RUN_LEASE_MS=1",
+    ];
     let arguments: [&[u8]; 6] =
         [program().as_bytes(), b"--key", KEY.as_bytes(), b"--", b"/bin/sleep", b"600"];
     let mut child = execute(&dir, &arguments, &given);
     let job = dir.one("sleep");
     let actual = environment_of(&job);
     for name in ["REDLOCK_RUN_KEY=", "REDLOCK_RUN_FENCING_TOKEN=", "REDLOCK_RUN_LEASE_MS="] {
-        let found: Vec<&Vec<u8>> = actual.iter().filter(|entry| entry.starts_with(name.as_bytes())).collect();
+        let found: Vec<&Vec<u8>> =
+            actual.iter().filter(|entry| entry.starts_with(name.as_bytes())).collect();
         assert_eq!(found.len(), 1, "{name}");
     }
     assert!(actual.contains(&b"REDLOCK_RUN_KEY=job".to_vec()));

@@ -153,7 +153,8 @@ fn a_tick_during_a_pause_runs_once_after_the_release() {
     let token = pause(&server, &["nightly", "other"]);
     let mut hosts: Vec<_> = (0..3)
         .map(|_| {
-            let args = ["-q", "--key", "nightly", "--once-per", "1d", "--", "sh", "-c", "echo ran >>runs"];
+            let args =
+                ["-q", "--key", "nightly", "--once-per", "1d", "--", "sh", "-c", "echo ran >>runs"];
             Run::on(&server, args).in_dir(server.dir()).spawn()
         })
         .collect();
@@ -169,10 +170,15 @@ fn a_tick_during_a_pause_runs_once_after_the_release() {
 fn unbounded_waits_unmatched_patterns_and_forcing_several_locks_exit_64() {
     let server = Server::start();
     let acquire = |args: &[&str]| run(&server, &[&["acquire", "--ttl", "1m"], args].concat());
-    acquire(&["a", "b"]).stderr_contains("could deadlock").stderr_contains("--wait").expect_status(64);
+    acquire(&["a", "b"])
+        .stderr_contains("could deadlock")
+        .stderr_contains("--wait")
+        .expect_status(64);
     acquire(&["a*"]).stderr_contains("could deadlock").expect_status(64);
     acquire(&["-n", "a*"]).stderr_contains("no lock matches 'a*'").expect_status(64);
-    run(&server, &["release", "--force", "a", "b"]).stderr_contains("one lock at a time").expect_status(64);
+    run(&server, &["release", "--force", "a", "b"])
+        .stderr_contains("one lock at a time")
+        .expect_status(64);
     assert_eq!(server.redis.query::<u64>(&["DBSIZE"]), 0);
 }
 
@@ -197,7 +203,9 @@ fn a_job_with_slots_is_paused_in_all_of_them() {
             Run::on(&server, line).env("REDLOCK_RUN_SLOT", slot).finish().expect_status(0);
             let token = pause(&server, names);
             run(&server, &line).expect_status(75);
-            run(&server, &[&["release", "--token", &token], names].concat()).any_output().expect_status(0);
+            run(&server, &[&["release", "--token", &token], names].concat())
+                .any_output()
+                .expect_status(0);
             assert!(!run(&server, &["status"]).stdout_text().contains("held"), "{names:?}");
         }
     }
@@ -233,8 +241,9 @@ fn the_release_of_a_pattern_waits_for_redis() {
     run_each_once(&server, &["prod-a"]);
     let token = pause(&server, &["prod-*"]);
     let socket = server.dir().join("later");
-    let mut release =
-        Run::without_url(["release", "--token", &token, "prod-*"]).env("REDLOCK_RUN_URL", &socket).spawn();
+    let mut release = Run::without_url(["release", "--token", &token, "prod-*"])
+        .env("REDLOCK_RUN_URL", &socket)
+        .spawn();
     stays("release retries", Duration::from_secs(1), || release.status().is_none());
     std::os::unix::fs::symlink(server.socket(), socket).expect("a link");
     release.finish().stderr_contains("released 1 lock").expect_status(0);
@@ -282,8 +291,9 @@ fn a_signal_during_the_search_for_slots_releases_nothing() {
     });
 }
 
-/// One timeout for each lock would take longer than the first leases last. With over 100 names, a SCAN finds their
-/// slots. With fewer, all possible slots are probed, which is too slow without optimisation on a busy machine.
+/// One timeout for each lock would take longer than the first leases last. With over 100 names, a
+/// SCAN finds their slots. With fewer, all possible slots are probed, which is too slow without
+/// optimisation on a busy machine.
 #[test]
 fn a_hung_node_does_not_delay_each_of_many_locks() {
     let servers: Vec<_> = (0..3).map(|_| Server::start_on_port(&[])).collect();

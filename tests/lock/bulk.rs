@@ -46,7 +46,10 @@ fn the_status_of_a_thousand_locks_takes_under_twenty_round_trips() {
             fleet(server, 1000);
         }
         let far: Vec<_> = servers.iter().map(|server| Far::from(&server.socket())).collect();
-        assert_lines(at(&far.iter().map(Far::url).collect::<Vec<_>>().join(" "), &["status"]), 1000);
+        assert_lines(
+            at(&far.iter().map(Far::url).collect::<Vec<_>>().join(" "), &["status"]),
+            1000,
+        );
         let trips = far[0].round_trips();
         assert!(trips < 20, "{trips} round trips to each of {nodes}");
     }
@@ -62,10 +65,13 @@ fn a_long_listing_is_whole_and_in_order_and_keeps_its_status() {
     assert_lines(listed, 2500);
     at(&server.url(), &["status", "--failed"]).stdout_contains("job-1: ").expect_status(1);
     assert_lines(at(&server.url(), &["status", "--history"]), 2501);
-    at(&server.url(), &["status", "--history", "--failed"]).stdout_contains("job-1\texit 1").expect_status(0);
+    at(&server.url(), &["status", "--history", "--failed"])
+        .stdout_contains("job-1\texit 1")
+        .expect_status(0);
     // The samples of a gauge must stand together.
     let metrics = at(&server.url(), &["status", "--metrics"]).stdout_text();
-    let samples = metrics.lines().filter_map(|line| Some(line.split_once('{')?.0)).collect::<Vec<_>>();
+    let samples =
+        metrics.lines().filter_map(|line| Some(line.split_once('{')?.0)).collect::<Vec<_>>();
     let lengths: Vec<_> = samples.chunk_by(|one, next| one == next).map(<[_]>::len).collect();
     assert!(lengths.len() > 5 && lengths.iter().all(|length| *length == 2500), "{lengths:?}");
     let status = Run::without_url(["status"]).env("REDLOCK_RUN_URL", server.url());
@@ -124,7 +130,8 @@ fn a_long_search_shows_its_progress_and_completion_offers_what_it_has_found() {
     far.set(Mode::Delay(Duration::from_millis(40)));
     at(far.url(), &["complete", "status", "job-"]).stdout_contains("job-").expect_status(0);
     far.set(Mode::Delay(Duration::from_millis(150)));
-    let status = Run::without_url(["status"]).env("REDLOCK_RUN_URL", far.url()).env("TERM", "xterm");
+    let status =
+        Run::without_url(["status"]).env("REDLOCK_RUN_URL", far.url()).env("TERM", "xterm");
     let mut terminal = Pty::spawn(status.into_command());
     terminal.read_until("looking for locks: about");
     terminal.read_until("job-99");
@@ -139,7 +146,9 @@ fn a_proxy_that_hangs_up_on_scan_gets_the_advice_to_name_the_locks() {
     // Redis takes this for a web browser, and hangs up without a word.
     proxy.replace("SCAN", &["POST"]);
     at(proxy.url(), &["status"]).stderr_contains("hint: name the locks in full").expect_status(77);
-    at(proxy.url(), &["acquire", "-n", "--ttl", "1m", "job-1", "job-2"]).any_output().expect_status(0);
+    at(proxy.url(), &["acquire", "-n", "--ttl", "1m", "job-1", "job-2"])
+        .any_output()
+        .expect_status(0);
 }
 
 #[test]
@@ -170,7 +179,10 @@ fn a_thousand_slots_are_searched_within_the_wait() {
     server.redis.send(&["EVAL", hold, "0"]);
     let far = Far::from(&server.socket());
     let run = |wait| {
-        at(&far.url(), &["-q", "--slots", "1000", "-w", wait, "-k", "few", "-c", "echo $REDLOCK_RUN_SLOT"])
+        at(
+            &far.url(),
+            &["-q", "--slots", "1000", "-w", wait, "-k", "few", "-c", "echo $REDLOCK_RUN_SLOT"],
+        )
     };
     run("1s").within(Duration::from_secs(4)).expect_status(75);
     server.redis.send(&["DEL", "few:slot:777"]);
@@ -186,8 +198,9 @@ fn of_the_waiters_for_a_thousand_slots_only_the_first_searches_in_one_pipeline()
     let hold = "local value = redis.call('GET', 'few') for n = 2, 1000 do redis.call('SET', 'few:slot:' .. n, value, 'EX', 600) end";
     server.redis.send(&["EVAL", hold, "0"]);
     let far = Far::from(&server.socket());
-    let waiter =
-        |url: &str| Run::without_url(["-q", "--url", url, "--slots", "1000", "-k", "few", "true"]).spawn();
+    let waiter = |url: &str| {
+        Run::without_url(["-q", "--url", url, "--slots", "1000", "-k", "few", "true"]).spawn()
+    };
     let _first = waiter(&far.url());
     wait_until("the first waits", SOON, || server.waiters() == 1);
     let _others = [0; 3].map(|_| waiter(&server.url()));
@@ -197,8 +210,8 @@ fn of_the_waiters_for_a_thousand_slots_only_the_first_searches_in_one_pipeline()
     wait_until("a search", SOON, || searches() > start);
     let (before, _) = (searches(), far.round_trips());
     wait_until("three more searches", SOON, || searches() >= before + 3);
-    // Each takes the first waiter four: its wait, an attempt at the line, a look at all slots, and an attempt at the one
-    // that expires first. With searches of the others there would be fewer.
+    // Each takes the first waiter four: its wait, an attempt at the line, a look at all slots, and
+    // an attempt at the one that expires first. With searches of the others there would be fewer.
     let trips = far.round_trips();
     assert!((2 * 4..=4 * 4).contains(&trips), "{trips} round trips");
 }

@@ -18,7 +18,8 @@ fn runs() -> usize {
     wanted.map_or(1000, |count| count.parse().expect("REDLOCK_RUNS is a number"))
 }
 
-/// Increments `counter` non-atomically, so overlapping jobs lose updates. A failed `mkdir` also detects an overlap.
+/// Increments `counter` non-atomically, so overlapping jobs lose updates. A failed `mkdir` also
+/// detects an overlap.
 const INCREMENT: &str = "mkdir inside || echo overlap >> overlaps; read n < counter; \
                       echo $((n + 1)) > counter; rmdir inside";
 
@@ -65,8 +66,8 @@ fn many_waiters_all_get_the_lock_without_flooding_redis() {
         assert!(status.success(), "{status}");
     }
     let requests = server.redis.calls("eval") + server.redis.calls("blpop");
-    // Each run needs 3 requests (failed first attempt, acquire, release) and 2 for its wake-up. While it waits, it
-    // sends at most 2 more every 0.75 s.
+    // Each run needs 3 requests (failed first attempt, acquire, release) and 2 for its wake-up.
+    // While it waits, it sends at most 2 more every 0.75 s.
     let waits = max_waits_in(runs[0].started().elapsed());
     assert!(requests <= waiters * (5 + 2 * waits), "{requests} requests for {waiters} waiters");
     stalls::assert_within("all runs", runs[0].started(), Duration::from_secs(60));

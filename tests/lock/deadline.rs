@@ -1,5 +1,5 @@
-//! Whatever happens to Redis, a job that ignores TERM is dead before its lease ends. Each fault is injected at random
-//! moments, in 5 trials or `REDLOCK_TRIALS`.
+//! Whatever happens to Redis, a job that ignores TERM is dead before its lease ends. Each fault is
+//! injected at random moments, in 5 trials or `REDLOCK_TRIALS`.
 
 use std::sync::Mutex;
 use std::thread;
@@ -8,7 +8,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::support::jobs::{IGNORES_TERM, sh};
 use crate::support::lease::{end_of_lease, last_seen_alive};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Mode, Proxy, Server, container, in_parallel, stalls, trials, wait_until};
+use crate::support::{
+    JobDir, Mode, Proxy, Server, container, in_parallel, stalls, trials, wait_until,
+};
 
 /// With 3 s: drift 32 ms, margin 75 ms, grace 750 ms. Renewed every
 /// (3000 − 32 − 75 − 750) / 3 = 714 ms; KILL 107 ms before the lease ends.
@@ -19,9 +21,12 @@ const KILLED_BEFORE: Duration = Duration::from_millis(107);
 /// This close to the next renewal, its request may already be in flight.
 const RENEWAL_WINDOW: Duration = Duration::from_millis(50);
 
-/// A delay within the first four fifths of the renewal interval: `trial` selects the fifth, and the rest is random.
+/// A delay within the first four fifths of the renewal interval: `trial` selects the fifth, and the
+/// rest is random.
 fn fault_delay(trial: u32) -> Duration {
-    let noise = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").subsec_nanos() % 16;
+    let noise =
+        SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").subsec_nanos()
+            % 16;
     RENEWAL_INTERVAL * (trial % 4 * 16 + noise) / 80
 }
 
@@ -36,8 +41,9 @@ enum Verdict {
 /// Runs trials of one fault until enough are conclusive.
 fn run_trials(name: &str, fault: fn(&mut Server, &Proxy)) {
     let (margins, mut started) = (Mutex::new(Vec::new()), 0);
-    let conclusive =
-        || u32::try_from(margins.lock().expect("an unpoisoned mutex").len()).expect("a small count");
+    let conclusive = || {
+        u32::try_from(margins.lock().expect("an unpoisoned mutex").len()).expect("a small count")
+    };
     while conclusive() < trials(5) {
         if started > 4 * trials(5) {
             return crate::support::skip(stalls::TOO_SLOW);
@@ -80,7 +86,10 @@ fn judge(end: SystemTime, alive: SystemTime) -> Verdict {
     };
     let stalled = stalls::between(end - KILLED_BEFORE, alive);
     println!("alive {late:?} after the lease's end; the machine stalled for {stalled:?}");
-    assert!(late <= stalled, "alive {late:?} after the lease's end; stalls explain only {stalled:?}");
+    assert!(
+        late <= stalled,
+        "alive {late:?} after the lease's end; stalls explain only {stalled:?}"
+    );
     Verdict::Inconclusive
 }
 
@@ -99,8 +108,8 @@ fn the_job_is_dead_before_the_lease_ends_when_all_traffic_is_dropped() {
     run_trials("black hole", |_, proxy| proxy.set(Mode::BlackHole));
 }
 
-/// One byte every 400 ms: each read succeeds in time, but the 4-byte reply to a renewal (`:1\r\n`) is never complete
-/// within its timeout of 1 s.
+/// One byte every 400 ms: each read succeeds in time, but the 4-byte reply to a renewal (`:1\r\n`)
+/// is never complete within its timeout of 1 s.
 #[test]
 fn the_job_is_dead_before_the_lease_ends_when_replies_trickle() {
     run_trials("trickle", |_, proxy| {
@@ -108,8 +117,9 @@ fn the_job_is_dead_before_the_lease_ends_when_replies_trickle() {
     });
 }
 
-/// Runs the job `$0`, stops its wrapper, and creates `dead` when the job has let go of the file `alive`. Once the file
-/// `slow` exists, a scan of /proc takes many seconds, because the `stat` of 30 processes is a pipe with a slow writer.
+/// Runs the job `$0`, stops its wrapper, and creates `dead` when the job has let go of the file
+/// `alive`. Once the file `slow` exists, a scan of /proc takes many seconds, because the `stat` of
+/// 30 processes is a pipe with a slow writer.
 const SLOW_PROC: &str = r#"
 mkfifo stat
 (trap '' PIPE; while :; do { [ ! -e slow ] || sleep 0.5; echo; } >stat 2>/dev/null; done) &
@@ -128,8 +138,11 @@ fn a_slow_scan_of_proc_does_not_delay_the_kill() {
     // The scan before TERM is slow; or the one after the job's first process has ended.
     for slow_down in ["touch slow", "trap 'touch slow; exit' TERM"] {
         let (server, dir) = (Server::start(), JobDir::new());
-        let job = format!("trap '' TERM; exec 9>alive; flock 9; sleep 600 & {slow_down}; touch ready; wait");
-        let mut run = container::init(&server, &["sh", "-c", SLOW_PROC, &job]).in_dir(dir.path()).spawn();
+        let job = format!(
+            "trap '' TERM; exec 9>alive; flock 9; sleep 600 & {slow_down}; touch ready; wait"
+        );
+        let mut run =
+            container::init(&server, &["sh", "-c", SLOW_PROC, &job]).in_dir(dir.path()).spawn();
         wait_until("the job runs", SOON, || dir.path().join("ready").exists());
         wait_until("the lease has ended", SOON, || !server.redis.exists("job"));
         let what = format!("the job is dead, with {slow_down}");

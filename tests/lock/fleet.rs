@@ -1,4 +1,5 @@
-//! Mixes runs, stops, pauses and kills on several keys in random order, and checks that their guarantees still hold.
+//! Mixes runs, stops, pauses and kills on several keys in random order, and checks that their
+//! guarantees still hold.
 //!
 //! `REDLOCK_TRIALS=50` simulates 50 fleets. Each has its own seed, which is printed on failure.
 
@@ -14,8 +15,9 @@ use crate::support::{JobDir, Run, Server, in_parallel, trials, wait_until};
 
 const KEYS: [&str; 3] = ["prod-a", "prod-b", "report"];
 
-/// Logs violations to `broken`: two runs of one key at once, a run during a pause, or an older `--newest` number after
-/// a newer one. It uses file locks, which the kernel releases however the job ends.
+/// Logs violations to `broken`: two runs of one key at once, a run during a pause, or an older
+/// `--newest` number after a newer one. It uses file locks, which the kernel releases however the
+/// job ends.
 const JOB: &str = r#"
 exec 8>"$KEY.run" 9>"$KEY.pause"
 flock -n 8 || echo "two runs of $KEY" >>broken
@@ -53,7 +55,8 @@ fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
         let mut rng = Rng::new(seed.into(), number);
         for step in 0..12 {
             let key = KEYS[usize::try_from(rng.number(0..KEYS.len() as u64)).expect("an index")];
-            let duration = rng.length(Duration::ZERO..Duration::from_millis(120)).as_secs_f64().to_string();
+            let duration =
+                rng.length(Duration::ZERO..Duration::from_millis(120)).as_secs_f64().to_string();
             let run = |run: Run| {
                 let run = run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
                 run.env("TAKES", &duration)
@@ -65,9 +68,13 @@ fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
             match rng.number(0..10) {
                 0 => {
                     let endless = format!("echo $$; TAKES=600; {JOB}");
-                    let mut job = run(Run::without_url(["-q", "--ttl", "8s", "--key", key, "-c", &endless]));
+                    let mut job =
+                        run(Run::without_url(["-q", "--ttl", "8s", "--key", key, "-c", &endless]));
                     job.job();
-                    run(Run::without_url(["stop", "-w", "20s", key])).finish().any_output().expect_status(0);
+                    run(Run::without_url(["stop", "-w", "20s", key]))
+                        .finish()
+                        .any_output()
+                        .expect_status(0);
                     job.finish().any_output().expect_signal(SIGTERM);
                 }
                 1 | 2 => drop(run(Run::of("bash", ["-c", PAUSE])).finish()),
@@ -75,7 +82,8 @@ fn simulate(seed: u32, paused: &str, ordered: bool) -> String {
                     let newest = (step * 3 + number).to_string();
                     let options: &[&str] = if ordered { &["--newest", &newest] } else { &[] };
                     let args =
-                        [&["-q", "--ttl", "3s", "--key", key], options, &["--", "sh", "-c", JOB]].concat();
+                        [&["-q", "--ttl", "3s", "--key", key], options, &["--", "sh", "-c", JOB]]
+                            .concat();
                     let mut job = run(Run::without_url(args).env("NUMBER", &newest));
                     if action == 3 {
                         sleep(rng.length(Duration::ZERO..Duration::from_millis(100)));

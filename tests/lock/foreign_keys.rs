@@ -22,7 +22,10 @@ fn a_hash_with_an_expiry_is_waited_for_as_another_tools_lock() {
     let server = Server::start();
     server.redis.send(&["HSET", KEY, "285475da-9152-4c83-822a-67ee2f116a79:52", "1"]);
     server.redis.send(&["PEXPIRE", KEY, "30000"]);
-    sh(&server, &["-n"], "true").finish().stderr_contains("is held by another tool").expect_status(75);
+    sh(&server, &["-n"], "true")
+        .finish()
+        .stderr_contains("is held by another tool")
+        .expect_status(75);
     let status = |more: &[&str]| Run::on(&server, [&["status", KEY], more].concat()).finish();
     status(&[]).stdout_contains("held by another tool").expect_status(0);
     status(&["--json"]).stdout_contains(r#""state":"held","expires_in_ms":"#).expect_status(0);

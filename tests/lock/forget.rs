@@ -13,15 +13,20 @@ fn assert_forgets(url: &str, keys: impl Fn() -> Vec<String>) {
     for options in [&["--once-per", "1h"][..], &["--newest", "7"]] {
         at(url, &[options, &["-k", "old", "false"]].concat()).expect_status(1);
     }
-    let in_slot = Run::without_url(["--slots", "40", "-k", "old", "false"]).env("REDLOCK_RUN_SLOT", "34");
+    let in_slot =
+        Run::without_url(["--slots", "40", "-k", "old", "false"]).env("REDLOCK_RUN_SLOT", "34");
     in_slot.env("REDLOCK_RUN_URL", url).finish().expect_status(1);
     at(url, &["-k", "older", "true"]).expect_status(0);
     at(url, &["status", "--failed"]).stdout_contains("old: ").expect_status(1);
     at(url, &["forget", "old"]).stderr("redlock-run: forgot job 'old'\n").expect_status(0);
     at(url, &["status", "--failed"]).expect_status(0);
-    wait_until("only the other lock has keys", SOON, || keys().iter().all(|key| key.starts_with("older:")));
+    wait_until("only the other lock has keys", SOON, || {
+        keys().iter().all(|key| key.starts_with("older:"))
+    });
     at(url, &["status"]).stdout_contains("older\t").expect_status(0);
-    at(url, &["forget", "old"]).stderr_contains("there is no record of lock 'old'").expect_status(1);
+    at(url, &["forget", "old"])
+        .stderr_contains("there is no record of lock 'old'")
+        .expect_status(1);
 }
 
 #[test]
@@ -46,8 +51,12 @@ fn they_go_under_their_names_in_a_cluster() {
 #[test]
 fn other_data_under_our_names_stays() {
     let server = Server::start();
-    let theirs =
-        [("job:last", "1"), ("job:fence", "1798227771914299"), ("job:tick", "{}"), ("job:newest", "x")];
+    let theirs = [
+        ("job:last", "1"),
+        ("job:fence", "1798227771914299"),
+        ("job:tick", "{}"),
+        ("job:newest", "x"),
+    ];
     for (key, value) in theirs {
         server.redis.send(&["SET", key, value]);
     }
@@ -61,8 +70,9 @@ fn nothing_is_forgotten_while_one_of_the_locks_is_held() {
     let server = Server::start();
     let url = &server.url();
     at(url, &["-k", "idle", "true"]).expect_status(0);
-    let mut job =
-        Run::on(&server, ["--slots", "3", "-k", KEY, "-c", SLEEPS]).env("REDLOCK_RUN_SLOT", "2").spawn();
+    let mut job = Run::on(&server, ["--slots", "3", "-k", KEY, "-c", SLEEPS])
+        .env("REDLOCK_RUN_SLOT", "2")
+        .spawn();
     job.job();
     at(url, &["forget", "idle", KEY]).stderr_contains("'job:slot:2' is held by").expect_status(75);
     at(url, &["pause", "idle"]).any_output().expect_status(0);

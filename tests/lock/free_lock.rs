@@ -74,7 +74,8 @@ fn a_note_may_come_from_the_environment() {
 #[test]
 fn the_key_is_byte_for_byte_what_the_user_typed() {
     let server = Server::start();
-    let keys: [&[u8]; 6] = [b"a b", b"{job}", b"a,b", b"j\xff\xfeb", "schl\u{f6}sser".as_bytes(), b"-n"];
+    let keys: [&[u8]; 6] =
+        [b"a b", b"{job}", b"a,b", b"j\xff\xfeb", "schl\u{f6}sser".as_bytes(), b"-n"];
     for key in keys {
         let mut args = raw(&[b"--key", key]);
         if key.starts_with(b"-") {
@@ -112,7 +113,10 @@ fn the_job_gets_key_token_and_lease_in_its_environment() {
     let (_, value) = lock_value(&server);
     assert_eq!(lines[0], value["token"]);
     // Without an outer run, `REDLOCK_RUN_HELD` has only this run's token and fencing token.
-    assert_eq!(lines[1], format!("{}:{}", lines[0], server.redis.get("job:fence").expect("the counter")));
+    assert_eq!(
+        lines[1],
+        format!("{}:{}", lines[0], server.redis.get("job:fence").expect("the counter"))
+    );
 }
 
 #[test]

@@ -11,7 +11,8 @@ use crate::support::downloads::{self, succeeds};
 use crate::support::jobs::{Gate, KEY, holding, sh};
 use crate::support::{Run, Running, Server, stalls};
 
-/// Python code that defines `lock`, and `say`, which prints a line and flushes it so that the test sees it at once.
+/// Python code that defines `lock`, and `say`, which prints a line and flushes it so that the test
+/// sees it at once.
 const PRELUDE: &str = "import sys, time, redis\n\
     r = redis.Redis(unix_socket_path=sys.argv[1])\n\
     lock = r.lock('job', timeout=float(sys.argv[2]) or None)\n\
@@ -44,7 +45,8 @@ fn python() -> Option<&'static Path> {
     found.as_deref()
 }
 
-/// Starts `code` after [`PRELUDE`]. `lease` is in seconds; 0 means no expiry, which is redis-py's default.
+/// Starts `code` after [`PRELUDE`]. `lease` is in seconds; 0 means no expiry, which is redis-py's
+/// default.
 fn redis_py(python: &Path, server: &Server, lease: &str, code: &str) -> Running {
     let socket = server.socket();
     let script = format!("{PRELUDE}{code}");
@@ -69,7 +71,8 @@ fn redis_py_acquires_the_lock_after_a_run_releases_it() {
     let Some(python) = python() else { return };
     let server = Server::start();
     let run = holding(&server, &[]);
-    let code = "say('waits'); say(lock.acquire(blocking_timeout=30)); lock.release(); say('done')\n";
+    let code =
+        "say('waits'); say(lock.acquire(blocking_timeout=30)); lock.release(); say('done')\n";
     let mut other = redis_py(python, &server, "10", code);
     other.wait_for_stdout("waits\n");
     run.signal(nix::sys::signal::Signal::SIGTERM);
@@ -85,7 +88,8 @@ fn a_run_waits_for_redis_py_and_acquires_the_lock_soon_after_its_release() {
         let server = Server::start();
         let gate = Gate::new(&server);
         let waits = gate.wait_in_python();
-        let code = format!("lock.acquire(); say('held'); {waits}\nlock.release(); say(time.time())\n");
+        let code =
+            format!("lock.acquire(); say('held'); {waits}\nlock.release(); say(time.time())\n");
         let mut other = redis_py(python, &server, lease, &code);
         other.wait_for_stdout("held\n");
         sh(&server, &["-n", "-q"], "echo ran").finish().expect_status(75);
@@ -96,13 +100,21 @@ fn a_run_waits_for_redis_py_and_acquires_the_lock_soon_after_its_release() {
         let acquired_at: f64 = ours.stdout_text().trim().parse().expect("a time");
         ours.any_output().expect_status(0);
         let outcome = other.finish();
-        let released_at: f64 =
-            outcome.stdout_text().lines().nth(1).and_then(|line| line.parse().ok()).expect("a time");
+        let released_at: f64 = outcome
+            .stdout_text()
+            .lines()
+            .nth(1)
+            .and_then(|line| line.parse().ok())
+            .expect("a time");
         outcome.any_output().expect_status(0);
         // The promise is 1.25 s. The extra second is for starting `date` on a busy machine.
         let at = |seconds: f64| UNIX_EPOCH + Duration::from_secs_f64(seconds);
         let limit = 2.25 + stalls::between(at(released_at), at(acquired_at)).as_secs_f64();
-        assert!(acquired_at - released_at < limit, "{} s after the release", acquired_at - released_at);
+        assert!(
+            acquired_at - released_at < limit,
+            "{} s after the release",
+            acquired_at - released_at
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! When the lock is lost or cannot be renewed, the job is ended in time and a new holder's lock is left alone.
+//! When the lock is lost or cannot be renewed, the job is ended in time and a new holder's lock is
+//! left alone.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,8 +13,8 @@ use crate::support::{Mode, Outcome, Process, Proxy, Run, Server, wait_until};
 /// Prints its pid. On TERM it prints "bye" and exits with 0.
 const ENDS_CLEANLY: &str = "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
 
-/// Starts a run and waits for its job. The lease of 4 s is renewed every 0.96 s, and survives a machine stall of nearly
-/// 2 s.
+/// Starts a run and waits for its job. The lease of 4 s is renewed every 0.96 s, and survives a
+/// machine stall of nearly 2 s.
 fn start_job(server: &Server, options: &[&str], script: &str) -> crate::support::Running {
     let mut all = vec!["--ttl", "4s"];
     all.extend(options);
@@ -45,8 +46,7 @@ const OUTLASTS_THE_REPORT: &str = "trap 'echo bye' TERM; echo $$; while :; do sl
 fn losing_the_lock_stops_the_job_and_spares_the_new_holder() {
     let server = Server::start();
     let mut run = start_job(&server, &[], OUTLASTS_THE_REPORT);
-    let value =
-        r#"{"token":"x","holder":"ci@runner-9","pid":7,"program":"p","since":"2020-11-30T07:02:11Z"}"#;
+    let value = r#"{"token":"x","holder":"ci@runner-9","pid":7,"program":"p","since":"2020-11-30T07:02:11Z"}"#;
     server.redis.send(&["SET", KEY, value, "PX", "60000"]);
     run.finish()
         .stdout_contains("bye")
@@ -71,7 +71,10 @@ fn the_loss_message_names_no_holder_if_the_new_one_is_unknown() {
     server.redis.send(&["SET", KEY, "foreign"]);
     let outcome = run.finish();
     let text = outcome.stderr_text();
-    outcome.check(text.contains("the key is not ours any more; stopping"), "a message that names no holder");
+    outcome.check(
+        text.contains("the key is not ours any more; stopping"),
+        "a message that names no holder",
+    );
     outcome.any_output().expect_status(79);
 }
 
@@ -90,7 +93,11 @@ fn a_job_that_ignores_term_is_killed_after_the_grace_period() {
     let server = Server::start();
     let mut run = start_job(&server, &[], IGNORES_TERM);
     server.redis.send(&["DEL", KEY]);
-    run.finish().any_output().stderr_contains("SIGKILL").within(Duration::from_secs(15)).expect_status(79);
+    run.finish()
+        .any_output()
+        .stderr_contains("SIGKILL")
+        .within(Duration::from_secs(15))
+        .expect_status(79);
     assert!(run.processes().is_empty());
 }
 
@@ -130,8 +137,8 @@ fn the_signal_option_replaces_term() {
     run.finish().stdout_contains("usr1").stderr_contains("lost lock 'job'").expect_status(79);
 }
 
-/// Starts a job, applies `change`, and lets the job finish with `script_end`. The lease is so long that no renewal is
-/// due before the release.
+/// Starts a job, applies `change`, and lets the job finish with `script_end`. The lease is so long
+/// that no renewal is due before the release.
 fn finish_after(
     server: &mut Server,
     url: &str,
@@ -178,7 +185,8 @@ fn the_release_never_deletes_a_foreign_value() {
 
 #[test]
 fn a_key_that_became_a_list_before_the_release_is_a_lost_lock() {
-    let server = assert_release_reports_loss(&[&["DEL", KEY], &["RPUSH", KEY, "x", "y"]], "exit 0", 79);
+    let server =
+        assert_release_reports_loss(&[&["DEL", KEY], &["RPUSH", KEY, "x", "y"]], "exit 0", 79);
     assert_eq!(server.redis.query::<Vec<String>>(&["LRANGE", KEY, "0", "-1"]), ["x", "y"]);
 }
 
@@ -223,19 +231,21 @@ fn the_release_detects_the_loss_if_redis_restarts_just_after_the_job_exits() {
         return;
     }
     for url_of in TRANSPORTS {
-        // On a stalled machine Redis may restart too late. Such a trial proves nothing and is repeated.
+        // On a stalled machine Redis may restart too late. Such a trial proves nothing and is
+        // repeated.
         let Some(outcome) = until_conclusive(|| restart_after_job_exit(url_of)) else { return };
         outcome.any_output().expect_status(79);
     }
 }
 
-/// Redis is down when the job exits, and restarts half a second later. Returns `None` if it was not back within a
-/// second.
+/// Redis is down when the job exits, and restarts half a second later. Returns `None` if it was not
+/// back within a second.
 fn restart_after_job_exit(url_of: fn(&Server) -> String) -> Option<Outcome> {
     let mut server = Server::start_on_port(&[]);
     let gate = Gate::new(&server);
     let script = format!("echo $$; {}", gate.wait());
-    let mut run = sh(&server, &["--ttl", "30m"], &script).env("REDLOCK_RUN_URL", url_of(&server)).spawn();
+    let mut run =
+        sh(&server, &["--ttl", "30m"], &script).env("REDLOCK_RUN_URL", url_of(&server)).spawn();
     let job = run.job();
     server.kill();
     gate.open();
@@ -265,7 +275,8 @@ fn a_loss_is_detected_even_after_redis_closed_the_idle_connection() {
     }
 }
 
-/// Asserts that with `--on-lost warn` a lost lock causes one warning, and that the job runs to completion.
+/// Asserts that with `--on-lost warn` a lost lock causes one warning, and that the job runs to
+/// completion.
 fn assert_only_warns(script_end: &str, status: i32) {
     let server = Server::start();
     let gate = Gate::new(&server);
@@ -319,8 +330,10 @@ fn with_on_lost_warn_renewals_continue_after_term_would_be_due() {
     let mut run = sh(&server, &options, &script).env("REDLOCK_RUN_URL", proxy.url()).spawn();
     run.job();
     proxy.set(Mode::BlackHole);
-    // TERM would be due (102 + 250 + 5000) ms before the lease ends: drift, margin and grace period.
-    let outage = (end_of_lease(&server) - Duration::from_millis(5352)).duration_since(SystemTime::now());
+    // TERM would be due (102 + 250 + 5000) ms before the lease ends: drift, margin and grace
+    // period.
+    let outage =
+        (end_of_lease(&server) - Duration::from_millis(5352)).duration_since(SystemTime::now());
     let outage = outage.unwrap_or_default() + Duration::from_millis(500);
     stays("Redis is unreachable", outage, || true);
     proxy.set(Mode::Delay(Duration::from_millis(20)));

@@ -1,5 +1,5 @@
-//! Attempts whose outcome is unknown: the run releases any lock that they may have acquired, and never mistakes it for
-//! another holder's.
+//! Attempts whose outcome is unknown: the run releases any lock that they may have acquired, and
+//! never mistakes it for another holder's.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -49,7 +49,8 @@ fn after_a_lost_reply_the_next_attempt_succeeds_with_a_new_token() {
     run.finish().any_output().expect_status(0);
     assert_eq!(run.stdout_so_far(), "ran\n");
     let sent = String::from_utf8_lossy(&proxy.seen().requests).into_owned();
-    let tokens: HashSet<&str> = sent.split("\"token\":\"").skip(1).map(|rest| &rest[..36]).collect();
+    let tokens: HashSet<&str> =
+        sent.split("\"token\":\"").skip(1).map(|rest| &rest[..36]).collect();
     assert!(tokens.len() >= 2, "{tokens:?}");
     assert!(!server.redis.exists(KEY));
 }

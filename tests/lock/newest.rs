@@ -25,8 +25,9 @@ fn started(dir: &Path) -> Vec<u64> {
     live.lines().map(|line| line.parse().expect("a number")).collect()
 }
 
-/// Starts five deployments at about the same time, in random order, and kills some. Returns true if an older one ran
-/// after a newer one, or if the last one to run is older than one that was not killed.
+/// Starts five deployments at about the same time, in random order, and kills some. Returns true if
+/// an older one ran after a newer one, or if the last one to run is older than one that was not
+/// killed.
 fn burst_breaks_order(trial: u32, nodes: usize, use_newest: bool) -> bool {
     let mut rng = Rng::new(3, trial.into());
     let servers: Vec<_> = (0..nodes).map(|_| Server::start()).collect();
@@ -58,7 +59,10 @@ fn burst_breaks_order(trial: u32, nodes: usize, use_newest: bool) -> bool {
 #[test]
 fn an_older_run_never_follows_a_newer_one() {
     in_parallel(trials(6), |trial| {
-        assert!(!burst_breaks_order(trial, if trial % 2 == 0 { 1 } else { 3 }, true), "trial {trial}");
+        assert!(
+            !burst_breaks_order(trial, if trial % 2 == 0 { 1 } else { 3 }, true),
+            "trial {trial}"
+        );
     });
 }
 

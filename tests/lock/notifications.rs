@@ -1,5 +1,5 @@
-//! If client tracking is supported and permitted, Redis notifies a run when its lock changes. The run then detects a
-//! loss without waiting for its next renewal.
+//! If client tracking is supported and permitted, Redis notifies a run when its lock changes. The
+//! run then detects a loss without waiting for its next renewal.
 
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -44,8 +44,8 @@ fn a_lock_that_is_deleted_or_taken_ends_its_job_at_once() {
     }
 }
 
-/// Ends half of the jobs with `stop` and half by deleting their locks, and prints how soon they get TERM.
-/// Each run subscribes on `nodes` of the `servers`.
+/// Ends half of the jobs with `stop` and half by deleting their locks, and prints how soon they get
+/// TERM. Each run subscribes on `nodes` of the `servers`.
 ///
 /// To measure: `REDLOCK_TRIALS=50 make test-built ARGS='term_comes --nocapture --test-threads 1'`.
 fn measure_term_latency(servers: &[Server], nodes: u64, urls: &str, options: &[&str]) {
@@ -70,12 +70,14 @@ fn measure_term_latency(servers: &[Server], nodes: u64, urls: &str, options: &[&
                 server.redis.send(&["SET", key, "gone", "XX"]);
             }
             // Replicas and the other masters of a cluster refuse it.
-            let deleted =
-                servers.iter().filter_map(|server| server.redis.try_query::<u64>(&["DEL", key]).ok());
+            let deleted = servers
+                .iter()
+                .filter_map(|server| server.redis.try_query::<u64>(&["DEL", key]).ok());
             assert_eq!(deleted.sum::<u64>(), nodes);
         }
         let outcome = holder.finish();
-        let term_at = outcome.stdout_text().lines().nth(1).and_then(|line| line.parse::<f64>().ok());
+        let term_at =
+            outcome.stdout_text().lines().nth(1).and_then(|line| line.parse::<f64>().ok());
         times.push(term_at.expect("the time of TERM") - began);
         outcome.any_output().expect_status(if *how == "stop" { 0 } else { 79 });
     }
@@ -140,20 +142,25 @@ fn runs_that_share_a_lock_do_not_notify_each_other_in_a_loop() {
     assert!(requests <= 8, "{requests} requests in 4 s");
 }
 
-/// The renewals of the outer run find a longer TTL, and must write all the same. Each notifies the nested run.
+/// The renewals of the outer run find a longer TTL, and must write all the same. Each notifies the
+/// nested run.
 #[test]
 fn an_outer_and_a_nested_run_renew_no_more_often_than_their_ttls_call_for() {
     let server = Server::start();
     let inner = format!("redlock-run --key {KEY} --ttl 12s -- sh -c '{SLEEPS}'");
     let mut run = sh(&server, &["--ttl", "6s"], &inner).spawn();
     run.job();
-    let (began, before) = (Instant::now(), ["pexpire", "eval"].map(|name| server.redis.calls(name)));
+    let (began, before) =
+        (Instant::now(), ["pexpire", "eval"].map(|name| server.redis.calls(name)));
     stays("the runs continue", Duration::from_secs(6), || run.status().is_none());
     let (renewals, requests) =
         (server.redis.calls("pexpire") - before[0], server.redis.calls("eval") - before[1]);
     // They renew every 1.4 s and 2.8 s, and the first time after half of that.
     let called_for = [1400, 2800].map(|every| began.elapsed().as_millis() / every + 1).iter().sum();
-    assert!((4..=called_for).contains(&renewals.into()), "{renewals} renewals, {called_for} called for");
+    assert!(
+        (4..=called_for).contains(&renewals.into()),
+        "{renewals} renewals, {called_for} called for"
+    );
     // A notification costs one check. Redis 6.2.6 also notifies the run that has written.
     assert!(requests <= 3 * renewals + 2, "{requests} requests for {renewals} renewals");
 }
@@ -164,8 +171,10 @@ fn without_acl_rights_for_tracking_a_renewal_detects_the_loss() {
         return;
     }
     let server = Server::start();
-    let rights = "+eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush +lpush +lrange";
-    let args = ["ACL", "SETUSER", "jobs", "on", ">secret", "~*"].into_iter().chain(rights.split(' '));
+    let rights =
+        "+eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush +lpush +lrange";
+    let args =
+        ["ACL", "SETUSER", "jobs", "on", ">secret", "~*"].into_iter().chain(rights.split(' '));
     server.redis.send(&args.collect::<Vec<_>>());
     let args = ["--key", KEY, "--ttl", "8s", "--user", "jobs", "--", "sh", "-c", SLEEPS];
     let run = || Run::on(&server, args).env("REDLOCK_RUN_PASSWORD", "secret").spawn();
@@ -195,7 +204,8 @@ fn a_run_resubscribes_after_an_outage() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let _run = sh(&server, &["--ttl", "15s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url()).spawn();
-    // Wait for the second renewal: an outage during the first subscription looks like a proxy that cannot subscribe.
+    // Wait for the second renewal: an outage during the first subscription looks like a proxy that
+    // cannot subscribe.
     wait_until("the run has subscribed", SOON, || {
         subscribers(&server) == 1 && server.redis.calls("eval") >= 3
     });
@@ -229,7 +239,8 @@ fn a_server_that_keeps_disconnecting_is_not_flooded_with_requests() {
 /// After the acquisition, a fake server takes over that sends a notification with every reply.
 #[test]
 fn constant_notifications_do_not_prevent_renewals() {
-    let (server, fake) = (Server::start(), Fake::answering(">2\r\n+invalidate\r\n*1\r\n+job\r\n+ours\r\n"));
+    let (server, fake) =
+        (Server::start(), Fake::answering(">2\r\n+invalidate\r\n*1\r\n+job\r\n+ours\r\n"));
     let link = server.dir().join("link");
     symlink(server.socket(), &link).expect("a link");
     let mut run = sh(&server, &["--ttl", "4s"], SLEEPS).env("REDLOCK_RUN_URL", &link).spawn();

@@ -1,6 +1,7 @@
 //! `--once-per`: the same crontab line on many hosts, and one completed run per tick.
 //!
-//! `REDLOCK_FLEET="20 3000 500 40"` sets 20 hosts, a period of 3,000 ms, a clock skew of up to 500 ms, and 40 ticks.
+//! `REDLOCK_FLEET="20 3000 500 40"` sets 20 hosts, a period of 3,000 ms, a clock skew of up to
+//! 500 ms, and 40 ticks.
 
 use std::fs;
 use std::sync::mpsc;
@@ -31,8 +32,11 @@ struct Fleet {
 impl Fleet {
     fn new() -> Self {
         let setting = std::env::var("REDLOCK_FLEET").unwrap_or_else(|_| "8 6000 400 4".to_owned());
-        let numbers: Vec<u64> = setting.split(' ').map(|number| number.parse().expect("a number")).collect();
-        let &[hosts, period, skew, ticks] = &numbers[..] else { panic!("REDLOCK_FLEET has four numbers") };
+        let numbers: Vec<u64> =
+            setting.split(' ').map(|number| number.parse().expect("a number")).collect();
+        let &[hosts, period, skew, ticks] = &numbers[..] else {
+            panic!("REDLOCK_FLEET has four numbers")
+        };
         let count = |number: u64| usize::try_from(number).expect("a small number");
         let millis = Duration::from_millis;
         Self {
@@ -44,9 +48,10 @@ impl Fleet {
         }
     }
 
-    /// Runs the fleet and returns the number of completed runs per tick. A tick is `None` if the test started one of
-    /// its runs so late that it could count for the next tick. Every tenth job is killed midway, with its wrapper and
-    /// guard. If more than half of the ticks start late, reports the test as skipped.
+    /// Runs the fleet and returns the number of completed runs per tick. A tick is `None` if the
+    /// test started one of its runs so late that it could count for the next tick. Every tenth job
+    /// is killed midway, with its wrapper and guard. If more than half of the ticks start late,
+    /// reports the test as skipped.
     fn run(&self, urls: &str, options: &[&str]) -> Option<Vec<Option<usize>>> {
         let dir = JobDir::new();
         dir.script("job", JOB);
@@ -59,7 +64,8 @@ impl Fleet {
         for tick in 0..self.ticks {
             let first = self.period * u32::try_from(tick).expect("a small number");
             starts.extend(
-                (0..self.hosts).map(|_| (first + random.length(Duration::ZERO..2 * self.skew), tick)),
+                (0..self.hosts)
+                    .map(|_| (first + random.length(Duration::ZERO..2 * self.skew), tick)),
             );
         }
         starts.sort();
@@ -71,9 +77,12 @@ impl Fleet {
             let began = Instant::now();
             for (at, tick) in starts {
                 thread::sleep(at.saturating_sub(began.elapsed()));
-                let seconds = random.length(Duration::from_millis(10)..self.longest_job).as_secs_f64();
-                let run = Run::without_url(args.clone()).env("REDLOCK_RUN_URL", urls).in_dir(dir.path());
-                let run = run.env("TICK", tick.to_string()).env("TAKES", seconds.to_string()).spawn();
+                let seconds =
+                    random.length(Duration::from_millis(10)..self.longest_job).as_secs_f64();
+                let run =
+                    Run::without_url(args.clone()).env("REDLOCK_RUN_URL", urls).in_dir(dir.path());
+                let run =
+                    run.env("TICK", tick.to_string()).env("TAKES", seconds.to_string()).spawn();
                 late[tick] |= began.elapsed().saturating_sub(at) > max_delay;
                 sender.send(run).expect("a running receiver thread");
             }
@@ -81,7 +90,8 @@ impl Fleet {
         });
         let done = fs::read_to_string(dir.path().join("completed")).unwrap_or_default();
         let count = |tick: usize| done.lines().filter(|line| **line == *tick.to_string()).count();
-        let completed: Vec<_> = (0..self.ticks).map(|tick| (!late[tick]).then(|| count(tick))).collect();
+        let completed: Vec<_> =
+            (0..self.ticks).map(|tick| (!late[tick]).then(|| count(tick))).collect();
         println!("completed runs per tick: {completed:?}");
         let on_time = completed.iter().flatten().count();
         if 2 * on_time < self.ticks {
@@ -103,14 +113,19 @@ sleep "$TAKES"
 echo "$TICK" >>completed
 "#;
 
-/// Asserts that the run printed nothing for cron to mail, except for the notice that a large clock skew causes.
+/// Asserts that the run printed nothing for cron to mail, except for the notice that a large clock
+/// skew causes.
 #[track_caller]
 fn assert_quiet(outcome: &Outcome) {
-    // A run that has won only two of three nodes cannot renew when one of them is killed, and must say so.
-    if outcome.stderr_text().contains("too few nodes answer") && outcome.stderr_text().contains("refused") {
+    // A run that has won only two of three nodes cannot renew when one of them is killed, and must
+    // say so.
+    if outcome.stderr_text().contains("too few nodes answer")
+        && outcome.stderr_text().contains("refused")
+    {
         return outcome.check(matches!(outcome.code(), Some(0 | 79)), "0 (done) or 79 (lock lost)");
     }
-    let silent = outcome.stderr.is_empty() || outcome.stderr_text().contains("which counts for this tick");
+    let silent =
+        outcome.stderr.is_empty() || outcome.stderr_text().contains("which counts for this tick");
     outcome.check(silent && outcome.stdout.is_empty(), "no output");
     outcome.check(matches!(outcome.code(), None | Some(0 | 75)), "0 (done), 75 (busy) or a signal");
 }
@@ -151,8 +166,9 @@ fn splay_can_be_interrupted_and_needs_a_long_enough_period() {
 
 #[test]
 fn exactly_one_run_completes_per_tick_while_three_nodes_restart_in_turn() {
-    let mut nodes: Vec<Server> =
-        (0..3).map(|_| Server::start_on_port(&["--appendonly", "yes", "--appendfsync", "always"])).collect();
+    let mut nodes: Vec<Server> = (0..3)
+        .map(|_| Server::start_on_port(&["--appendonly", "yes", "--appendfsync", "always"]))
+        .collect();
     let urls = nodes.iter().map(Server::tcp_url).collect::<Vec<_>>().join(" ");
     let fleet = Fleet::new();
     let period = format!("{}ms", fleet.period.as_millis());
@@ -182,7 +198,8 @@ fn without_once_per_a_short_job_runs_several_times_per_tick() {
     assert!(completed.iter().flatten().any(|runs| *runs > 1), "{completed:?}");
 }
 
-/// A run whose command line is always the same, as in a shared crontab: `script` is passed in the environment.
+/// A run whose command line is always the same, as in a shared crontab: `script` is passed in the
+/// environment.
 fn cron_job(server: &Server, options: &[&str], script: &str) -> Run {
     sh(server, options, "eval \"$DOES\"").env("DOES", script)
 }
@@ -228,7 +245,8 @@ fn the_next_host_takes_over_after_exit_75_or_a_kill_but_not_after_a_failure() {
     for (script, signal, runs_again) in cases {
         let server = Server::start();
         let gate = Gate::new(&server);
-        let mut first = hourly_job(&server, &[], &format!("echo $$; {}; {script}", gate.wait())).spawn();
+        let mut first =
+            hourly_job(&server, &[], &format!("echo $$; {}; {script}", gate.wait())).spawn();
         first.job();
         let mut second = hourly_job(&server, &[], "echo ran").spawn();
         wait_until("the second run is waiting", SOON, || server.waiters() == 1);
@@ -281,11 +299,13 @@ fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
     let server = Server::start();
     let dir = JobDir::new();
     let run = |number: usize| {
-        let script = if number.is_multiple_of(2) { "echo backup >>ran" } else { "echo vacuum >>ran" };
+        let script =
+            if number.is_multiple_of(2) { "echo backup >>ran" } else { "echo vacuum >>ran" };
         sh(&server, &["--once-per", "1h"], script).in_dir(dir.path()).spawn()
     };
     let mut hosts: Vec<Running> = (0..20).map(run).collect();
-    let refused = hosts.iter_mut().map(Running::finish).filter(|outcome| outcome.code() == Some(78));
+    let refused =
+        hosts.iter_mut().map(Running::finish).filter(|outcome| outcome.code() == Some(78));
     let refused: Vec<Outcome> = refused.collect();
     assert_eq!(refused.len(), 10);
     for outcome in refused {
@@ -300,14 +320,19 @@ fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
 fn attribute_tick_to_another_host(server: &Server) {
     let host = nix::unistd::gethostname().expect("a name").to_string_lossy().into_owned();
     let tick_record = server.redis.get("job:tick").expect("a tick record");
-    server.redis.send(&["SET", "job:tick", &tick_record.replace(&format!("@{host}"), "@elsewhere")]);
+    server.redis.send(&[
+        "SET",
+        "job:tick",
+        &tick_record.replace(&format!("@{host}"), "@elsewhere"),
+    ]);
 }
 
 #[test]
 fn jobs_behind_a_launcher_are_told_apart_by_their_own_names() {
     let server = Server::start();
     let run = |job: &str| {
-        let line = format!("--once-per 1h --key {KEY} -- timeout -k 5 1h nice env PASSWORD=/bin/sh {job}");
+        let line =
+            format!("--once-per 1h --key {KEY} -- timeout -k 5 1h nice env PASSWORD=/bin/sh {job}");
         Run::on(&server, line.split(' ')).finish()
     };
     run("true here").expect_status(0);
@@ -322,8 +347,8 @@ fn jobs_behind_a_launcher_are_told_apart_by_their_own_names() {
     run("true there").expect_status(0);
 }
 
-/// Arguments differ with `$(hostname)` or `$(date)`, and while a changed crontab is rolled out. An error would make
-/// every other host send mail on every tick.
+/// Arguments differ with `$(hostname)` or `$(date)`, and while a changed crontab is rolled out. An
+/// error would make every other host send mail on every tick.
 #[test]
 fn different_arguments_on_another_host_count_as_the_same_command() {
     let server = Server::start();
@@ -333,7 +358,9 @@ fn different_arguments_on_another_host_count_as_the_same_command() {
     run(&[], "true # here").expect_status(0);
     attribute_tick_to_another_host(&server);
     run(&[], "true # there").expect_status(0);
-    run(&["-v"], "true # there").stderr_contains("the arguments differ between hosts").expect_status(0);
+    run(&["-v"], "true # there")
+        .stderr_contains("the arguments differ between hosts")
+        .expect_status(0);
     let other = ["--once-per", "1h", "--key", KEY, "echo", "ran"];
     Run::on(&server, other).finish().stderr_contains("a key of its own").expect_status(78);
 }
@@ -360,7 +387,8 @@ fn once_per_is_ignored_in_an_interactive_shell() {
 #[test]
 fn once_per_applies_on_a_non_interactive_terminal() {
     let line = "redlock-run --once-per 1h --key job -- echo ran";
-    // In a background process group, as a crond starts jobs; then in the foreground, as most other services do.
+    // In a background process group, as a crond starts jobs; then in the foreground, as most other
+    // services do.
     for script in [format!("set -m; {line} & wait; echo over"), format!("{line}; echo over")] {
         let server = Server::start();
         let run = Run::of("bash", ["-c", &script]).env("REDLOCK_RUN_URL", server.url());
@@ -382,9 +410,15 @@ fn a_nested_run_does_not_record_a_tick() {
 #[test]
 fn once_per_rejects_subsecond_periods_slots_and_no_trace() {
     let server = Server::start();
-    sh(&server, &["--once-per", "999ms"], "true").finish().stderr_contains("one second").expect_status(64);
+    sh(&server, &["--once-per", "999ms"], "true")
+        .finish()
+        .stderr_contains("one second")
+        .expect_status(64);
     for other in [&["--slots", "2"][..], &["--no-trace"]] {
-        hourly_job(&server, other, "true").finish().stderr_contains("cannot be combined").expect_status(78);
+        hourly_job(&server, other, "true")
+            .finish()
+            .stderr_contains("cannot be combined")
+            .expect_status(78);
     }
 }
 
@@ -400,10 +434,14 @@ fn shell_commands_that_end_in_the_same_path_are_told_apart() {
 fn a_key_without_expiry_does_not_block_ticks_silently() {
     let server = Server::start();
     server.redis.send(&["SET", KEY, "foreign"]);
-    sh(&server, &["-n", "--once-per", "1h"], "true").finish().stderr_contains("no expiry").expect_status(75);
+    sh(&server, &["-n", "--once-per", "1h"], "true")
+        .finish()
+        .stderr_contains("no expiry")
+        .expect_status(75);
 }
 
-/// As with `docker exec -t` or `ssh -tt` from a scheduler: no shell has started it, so nobody has typed it.
+/// As with `docker exec -t` or `ssh -tt` from a scheduler: no shell has started it, so nobody has
+/// typed it.
 #[test]
 fn once_per_applies_to_the_leader_of_a_terminals_session() {
     let server = Server::start();
@@ -421,7 +459,11 @@ fn jobs_of_one_interpreter_are_told_apart_by_their_scripts() {
     dir.script("b.sh", "");
     for (first, same, other) in [
         ("sh a.sh here", "sh -e ./a.sh there", "sh b.sh"),
-        ("timeout 1h bash -o pipefail a.sh", "timeout 2h bash a.sh", "timeout 1h bash -o pipefail b.sh"),
+        (
+            "timeout 1h bash -o pipefail a.sh",
+            "timeout 2h bash a.sh",
+            "timeout 1h bash -o pipefail b.sh",
+        ),
         ("-c true;here=1", "-c true;there=1", "-c false"),
     ] {
         let server = Server::start();

@@ -22,15 +22,19 @@ impl Three {
     }
 
     fn run(&self, args: &[&str]) -> Run {
-        let urls = format!("{} {} {}", self.servers[0].url(), self.servers[1].url(), self.proxy.url());
+        let urls =
+            format!("{} {} {}", self.servers[0].url(), self.servers[1].url(), self.proxy.url());
         Run::without_url(args).env("REDLOCK_RUN_URL", urls)
     }
 
-    /// Starts a run that will not renew its lease during the test, and waits until each node has its lock.
+    /// Starts a run that will not renew its lease during the test, and waits until each node has
+    /// its lock.
     fn hold(&self, script: &str) -> Running {
         let mut run = self.run(&["--key", KEY, "--ttl", "10m", "--", "sh", "-c", script]).spawn();
         run.job();
-        wait_until("all nodes have the lock", SOON, || self.servers.iter().all(|it| it.redis.exists(KEY)));
+        wait_until("all nodes have the lock", SOON, || {
+            self.servers.iter().all(|it| it.redis.exists(KEY))
+        });
         run
     }
 }
@@ -65,7 +69,11 @@ fn a_run_says_when_the_node_that_would_decide_is_down() {
     three.servers[1].redis.send(&["DEL", KEY]);
     three.servers[2].kill();
     gate.open();
-    holder.finish().any_output().stderr_contains("cannot tell whether it was ours").expect_status(0);
+    holder
+        .finish()
+        .any_output()
+        .stderr_contains("cannot tell whether it was ours")
+        .expect_status(0);
 }
 
 #[test]
@@ -73,7 +81,8 @@ fn a_lock_is_held_although_only_one_of_its_nodes_has_the_stop_flag() {
     let three = Three::start();
     let _holder = three.hold(SLEEPS);
     three.servers[0].redis.send(&["DEL", KEY]);
-    let flagged = three.servers[1].redis.get(KEY).expect("the lock").replace('}', ",\"stop\":true}");
+    let flagged =
+        three.servers[1].redis.get(KEY).expect("the lock").replace('}', ",\"stop\":true}");
     three.servers[1].redis.send(&["SET", KEY, &flagged, "KEEPTTL"]);
     three.run(&["status", KEY]).finish().stdout_contains("held").expect_status(0);
     three.run(&["stop", "-w", "0", KEY]).finish().stderr_contains("still runs").expect_status(75);
@@ -102,7 +111,8 @@ fn a_failed_search_for_slots_is_not_taken_for_no_slots() {
     // The slots of up to 100 names are probed one by one, without a search.
     let others: Vec<_> = (0..100).map(|number| format!("report{number}")).collect();
     let line = ["acquire", "-n", "--url", proxy.url(), "--ttl", "1h", "import"];
-    let outcome = Run::on(&server, line.into_iter().chain(others.iter().map(String::as_str))).finish();
+    let outcome =
+        Run::on(&server, line.into_iter().chain(others.iter().map(String::as_str))).finish();
     outcome.stderr_contains("loading").expect_status(69);
     assert!(!server.redis.exists("import"));
 }
@@ -116,9 +126,13 @@ fn release_fails_if_the_same_names_free_fewer_locks_than_were_taken() {
     let acquire = || token_of(run(&server, &["acquire", "-n", "--ttl", "1h", "prod-*"]));
     let token = acquire();
     server.redis.send(&["DEL", "prod-b"]);
-    run(&server, &["release", "--token", &token, "prod-*"]).stderr_contains("2 of the 3").expect_status(79);
+    run(&server, &["release", "--token", &token, "prod-*"])
+        .stderr_contains("2 of the 3")
+        .expect_status(79);
     let token = acquire();
-    run(&server, &["release", "--token", &token, "prod-[ab]*"]).stderr_contains("2 locks").expect_status(0);
+    run(&server, &["release", "--token", &token, "prod-[ab]*"])
+        .stderr_contains("2 locks")
+        .expect_status(0);
     run(&server, &["release", "--token", &token, "prod-c"]).expect_status(0);
 }
 
@@ -129,7 +143,8 @@ fn acquire_names_the_locks_that_it_leaves_and_the_line_that_frees_them() {
     let proxy = Proxy::on_socket(&server);
     proxy.set(Mode::Delay(Duration::from_millis(80)));
     let line = ["acquire", "--url", proxy.url(), "-w", "20s", "--ttl", "1h"];
-    let mut acquire = Run::on(&server, line.into_iter().chain(keys.iter().map(String::as_str))).spawn();
+    let mut acquire =
+        Run::on(&server, line.into_iter().chain(keys.iter().map(String::as_str))).spawn();
     wait_until("the first lock has its whole TTL", SOON, || server.redis.pttl("job1000") > 600_000);
     proxy.set(Mode::Reset);
     acquire.signal(SIGTERM);
@@ -179,8 +194,11 @@ fn a_verb_that_may_wait_survives_an_outage_at_its_first_step() {
     let proxy = Proxy::on_port(&server);
     proxy.set(Mode::Reset);
     let start = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", proxy.url()).spawn();
-    let mut verbs = [start(&["acquire", "--wait", "10m", "--ttl", "1h", "prod-*"]), start(&["stop", KEY])];
-    stays("both try again", Duration::from_secs(1), || verbs.iter_mut().all(|verb| verb.status().is_none()));
+    let mut verbs =
+        [start(&["acquire", "--wait", "10m", "--ttl", "1h", "prod-*"]), start(&["stop", KEY])];
+    stays("both try again", Duration::from_secs(1), || {
+        verbs.iter_mut().all(|verb| verb.status().is_none())
+    });
     proxy.set(Mode::Pass);
     for verb in &mut verbs {
         verb.finish().any_output().expect_status(0);

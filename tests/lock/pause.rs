@@ -35,7 +35,10 @@ fn a_pause_keeps_jobs_from_starting_until_anybody_resumes_them() {
         succeed(&server, &format!("-k {key} true"));
     }
     let paused = run(&server, "pause --note migration prod-* report");
-    paused.stderr_contains("3 jobs are paused until ").stderr_contains("no job runs").expect_status(0);
+    paused
+        .stderr_contains("3 jobs are paused until ")
+        .stderr_contains("no job runs")
+        .expect_status(0);
     assert_lasts(&server, "report", HOUR);
     run(&server, "-n -k prod-a true")
         .stderr_contains("is paused by ")
@@ -49,9 +52,14 @@ fn a_pause_keeps_jobs_from_starting_until_anybody_resumes_them() {
     let mut waiter = Run::on(&server, ["-q", "-k", "prod-b", "echo", "ran"]).spawn();
     wait_until("it waits", SOON, || server.waiters() > 0);
     let resumed = run(&server, "resume prod-* report");
-    resumed.stderr_contains("resumed 3 jobs, paused by ").stderr_contains("(migration)").expect_status(0);
+    resumed
+        .stderr_contains("resumed 3 jobs, paused by ")
+        .stderr_contains("(migration)")
+        .expect_status(0);
     waiter.finish().stdout("ran\n").expect_status(0);
-    run(&server, "resume prod-* report").stderr("redlock-run: nothing was paused\n").expect_status(0);
+    run(&server, "resume prod-* report")
+        .stderr("redlock-run: nothing was paused\n")
+        .expect_status(0);
     run(&server, "resume typo*").stderr("redlock-run: no lock matches 'typo*'\n").expect_status(0);
     run(&server, "pause typo* report").stderr_contains("no lock matches 'typo*'").expect_status(64);
     assert!(!server.redis.exists("report"));
@@ -134,7 +142,9 @@ fn other_data_is_neither_paused_nor_touched() {
     let _job = holding(&server, &[]);
     server.redis.send(&["ZADD", "job:intent", "1", "theirs"]);
     server.redis.send(&["SET", "idle:fence", "7"]);
-    run(&server, "pause -w 2s idle job").stderr_contains("may start again meanwhile").expect_status(75);
+    run(&server, "pause -w 2s idle job")
+        .stderr_contains("may start again meanwhile")
+        .expect_status(75);
     assert_eq!(server.redis.query::<Vec<String>>(&["ZRANGE", "job:intent", "0", "-1"]), ["theirs"]);
     assert_eq!((server.redis.pttl("job:intent"), server.redis.pttl("idle:fence")), (-1, -1));
 }
@@ -157,7 +167,8 @@ fn all_recorded_or_given_slots_are_paused() {
 #[test]
 fn a_lock_of_a_run_around_it_is_left_out_and_readers_are_waited_for() {
     let server = Server::start();
-    let inside = |mode| run(&server, &format!("{mode} -k migrate redlock-run pause -w 5s migrate idle"));
+    let inside =
+        |mode| run(&server, &format!("{mode} -k migrate redlock-run pause -w 5s migrate idle"));
     // Other readers could run and start.
     inside("-s").stderr_contains("so it cannot be paused").expect_status(78);
     assert!(!server.redis.exists("idle"));
@@ -183,8 +194,9 @@ fn the_rights_of_earlier_releases_are_enough() {
     for keys in ["~job ~job:*", "~job ~job:wake ~job:fence ~job:last"] {
         let line = format!("ACL SETUSER jobs reset on >pw {keys} {commands}");
         server.redis.send(&line.split(' ').collect::<Vec<_>>());
-        let as_user =
-            |verb| Run::on(&server, [verb, "--user", "jobs", KEY]).env("REDLOCK_RUN_PASSWORD", "pw");
+        let as_user = |verb| {
+            Run::on(&server, [verb, "--user", "jobs", KEY]).env("REDLOCK_RUN_PASSWORD", "pw")
+        };
         let job = holding(&server, &[]);
         let mut pause = as_user("pause").spawn();
         pause.wait_for_stderr("may start again meanwhile");
@@ -204,10 +216,11 @@ fn a_node_that_misses_resume_is_named_and_its_pause_is_shown() {
     at(&urls, &["resume", KEY]).stderr_contains(&socket.display().to_string()).expect_status(69);
     at(&urls, &["pause", "other"]).any_output().expect_status(0);
     std::fs::rename(&hidden, &socket).expect("a socket");
-    let shown =
-        at(&urls, &["status", "--json", KEY]).stdout_contains(r#""paused":true,"partly_paused":true"#);
+    let shown = at(&urls, &["status", "--json", KEY])
+        .stdout_contains(r#""paused":true,"partly_paused":true"#);
     shown.stderr_contains("lock 'job' is paused on too few servers").expect_status(1);
-    let metrics = at(&urls, &["status", "--metrics"]).stdout_contains("partly_paused{lock=\"job\"} 1\n");
+    let metrics =
+        at(&urls, &["status", "--metrics"]).stdout_contains("partly_paused{lock=\"job\"} 1\n");
     metrics.any_output().expect_status(0);
     at(&urls, &["-n", "-k", KEY, "true"]).expect_status(0);
     at(&urls, &["resume", KEY]).stderr_contains("resumed job 'job'").expect_status(0);
@@ -239,7 +252,9 @@ fn a_pause_also_keeps_a_job_out_of_slots_that_it_could_not_know() {
             outcome.stderr_contains("lock 'job'").expect_status(75);
         }
         let waiter = |_| {
-            Run::without_url(["--slots", "3", "-k", KEY, "-c", SLEEPS]).env("REDLOCK_RUN_URL", &urls).spawn()
+            Run::without_url(["--slots", "3", "-k", KEY, "-c", SLEEPS])
+                .env("REDLOCK_RUN_URL", &urls)
+                .spawn()
         };
         let mut waiters: Vec<_> = (0..3).map(waiter).collect();
         wait_until("all wait", SOON, || servers.iter().map(Server::waiters).sum::<u64>() == 3);
@@ -274,7 +289,9 @@ fn a_job_that_leaves_no_trace_is_waited_for_in_each_slot() {
     server.redis.send(&["RENAME", KEY, "job:slot:3"]);
     run(&server, "pause -w 0 job").stderr_contains("job:slot:3 (running").expect_status(75);
     let many = (0..101).map(|number| format!("other-{number}")).collect::<Vec<_>>().join(" ");
-    run(&server, &format!("pause -w 0 job {many}")).stderr_contains("job:slot:3 (running").expect_status(75);
+    run(&server, &format!("pause -w 0 job {many}"))
+        .stderr_contains("job:slot:3 (running")
+        .expect_status(75);
     succeed(&server, "-k job true");
     run(&server, "pause -w 0 job").stderr_contains("job:slot:3 (running").expect_status(75);
     // Another application's key is no slot.
@@ -288,9 +305,11 @@ fn pausing_a_thousand_idle_locks_takes_at_most_fifteen_round_trips() {
     let server = Server::start();
     fleet(&server, 1000);
     let far = Far::from(&server.socket());
-    for (verb, told) in
-        [("pause", "1000 jobs are paused"), ("resume", "resumed 1000 jobs"), ("forget", "forgot 1000 jobs")]
-    {
+    for (verb, told) in [
+        ("pause", "1000 jobs are paused"),
+        ("resume", "resumed 1000 jobs"),
+        ("forget", "forgot 1000 jobs"),
+    ] {
         at(&far.url(), &[verb, "job-*"]).stderr_contains(told).expect_status(0);
         let trips = far.round_trips();
         assert!(trips <= 15, "{verb}: {trips}");
@@ -307,7 +326,8 @@ fn a_pause_says_that_it_waits_for_a_missing_server() {
     pause.finish().stderr_contains("cannot reach Redis").expect_status(75);
 }
 
-/// Starts a pause of the job, waits for `cause`, and pastes the command of the hint that follows it.
+/// Starts a pause of the job, waits for `cause`, and pastes the command of the hint that follows
+/// it.
 #[track_caller]
 fn assert_hint_lets_the_pause_finish(server: &Server, cause: &str) {
     let mut pause = Run::on(server, ["pause", KEY]).spawn();
@@ -340,12 +360,18 @@ fn pause_says_at_once_that_a_daemon_will_not_finish_and_how_to_end_it() {
 #[test]
 fn pause_says_at_once_when_an_acquired_slot_expires_and_how_to_free_it() {
     let server = Server::start();
-    Run::on(&server, ["acquire", "--ttl", "150m", "job:slot:2"]).finish().any_output().expect_status(0);
+    Run::on(&server, ["acquire", "--ttl", "150m", "job:slot:2"])
+        .finish()
+        .any_output()
+        .expect_status(0);
     let timed_out = Run::on(&server, ["pause", "--wait", "0", KEY]).finish();
     timed_out
         .stderr_contains("or if its owner is gone: redlock-run release --force job:slot:2")
         .expect_status(75);
-    assert_hint_lets_the_pause_finish(&server, "'job:slot:2' was taken with acquire and expires in 2h29m");
+    assert_hint_lets_the_pause_finish(
+        &server,
+        "'job:slot:2' was taken with acquire and expires in 2h29m",
+    );
 }
 
 #[test]

@@ -71,7 +71,11 @@ fn a_job_that_a_pause_waits_for_gets_its_nested_locks_and_no_other_run_does() {
         }
         gate.open();
         [parent, pause].into_iter().for_each(succeeds);
-        fleet.run("-k other -- redlock-run -n -k child true").finish().any_output().expect_status(75);
+        fleet
+            .run("-k other -- redlock-run -n -k child true")
+            .finish()
+            .any_output()
+            .expect_status(75);
         let value = fleet.0[0].redis.get("child").unwrap_or_default();
         assert!(!value.contains('>'), "a complete pause has a mark: {value}");
     }
@@ -81,12 +85,15 @@ fn a_job_that_a_pause_waits_for_gets_its_nested_locks_and_no_other_run_does() {
 fn two_waiting_pauses_do_not_block_the_jobs_of_each_other() {
     let fleet = Fleet::of(1);
     let gate = fleet.gate();
-    let jobs = ["-k a", "-k b"].map(|options| fleet.job(options, &gate, "redlock-run -k child sleep 0.1"));
+    let jobs =
+        ["-k a", "-k b"].map(|options| fleet.job(options, &gate, "redlock-run -k child sleep 0.1"));
     let pauses = ["a child", "b child"].map(|names| fleet.waiting_pause(names));
     // Until the first pause is complete, the other job may still take the lock.
     gate.open();
     let [mut first, mut second] = jobs;
-    wait_until("a job has finished", SOON, || first.status().is_some() || second.status().is_some());
+    wait_until("a job has finished", SOON, || {
+        first.status().is_some() || second.status().is_some()
+    });
     let [mut one, mut other] = pauses;
     wait_until("a pause is complete", SOON, || one.status().is_some() || other.status().is_some());
     // A complete pause keeps everybody out, so lift it for the other job.
@@ -123,7 +130,9 @@ fn no_job_starts_in_an_unknown_slot_while_a_pause_waits() {
     let pause = fleet.waiting_pause("k");
     fleet.run("-n -k k --slots 3 echo ran").finish().any_output().stdout("").expect_status(75);
     let mut waiter = fleet.run("-k k --slots 3 echo ran").spawn();
-    wait_until("it waits or has run", SOON, || fleet.0[0].waiters() == 1 || waiter.status().is_some());
+    wait_until("it waits or has run", SOON, || {
+        fleet.0[0].waiters() == 1 || waiter.status().is_some()
+    });
     gate.open();
     [job, pause].into_iter().for_each(succeeds);
     waiter.keeps_running(Duration::from_millis(300));
@@ -131,7 +140,8 @@ fn no_job_starts_in_an_unknown_slot_while_a_pause_waits() {
     waiter.finish().stdout("ran\n").expect_status(0);
 }
 
-/// The run has found the first slot busy before the pause began, and takes another after the pause is complete.
+/// The run has found the first slot busy before the pause began, and takes another after the pause
+/// is complete.
 #[test]
 fn a_run_that_stalls_between_two_slots_does_not_start_inside_a_pause() {
     let server = Server::start();
@@ -151,14 +161,16 @@ fn a_run_that_stalls_between_two_slots_does_not_start_inside_a_pause() {
     assert!(!server.redis.exists("job:slot:2"));
 }
 
-/// The job takes its slot after the pause has read the records. With many names, the pause finds it by a search.
+/// The job takes its slot after the pause has read the records. With many names, the pause finds it
+/// by a search.
 #[test]
 fn a_pause_waits_for_a_slot_that_was_taken_after_it_began() {
     for others in [0, 120] {
         let fleet = Fleet::of(1);
         let gate = fleet.gate();
         let job = fleet.job("-k k", &gate, "true");
-        let names: Vec<_> = (0..others).map(|number| format!("name-{number}")).chain(["k".into()]).collect();
+        let names: Vec<_> =
+            (0..others).map(|number| format!("name-{number}")).chain(["k".into()]).collect();
         let mut pause = fleet.waiting_pause(&names.join(" "));
         // As a run of an earlier version would, which does not look for a pause.
         let value = fleet.0[0].redis.get("k").expect("the job's lock");
@@ -198,7 +210,8 @@ fn resume_says_that_it_has_failed_if_the_pause_still_waits_but_not_if_that_was_k
     // The pause's own entry at a lock that it holds is no waiter.
     fleet.run("status --json a").finish().stdout_contains(r#""waiting":[]"#).expect_status(0);
     for names in ["a b", "a"] {
-        let outcome = fleet.run(&format!("resume {names}")).finish().stderr_contains("has paused it again");
+        let outcome =
+            fleet.run(&format!("resume {names}")).finish().stderr_contains("has paused it again");
         outcome.stderr_contains(&format!("(pid {})", pause.pid())).expect_status(75);
         wait_until("the pause has the free lock again", SOON, || fleet.0[0].redis.exists("a"));
     }
@@ -208,7 +221,8 @@ fn resume_says_that_it_has_failed_if_the_pause_still_waits_but_not_if_that_was_k
     assert!(!fleet.0[0].redis.exists("a"));
 }
 
-/// A request on a connection that the pause has given up can arrive at any later time. The test sends each step again.
+/// A request on a connection that the pause has given up can arrive at any later time. The test
+/// sends each step again.
 #[test]
 fn a_late_request_does_not_undo_a_complete_pause() {
     for (nodes, step) in [(1, "hold"), (3, "hold"), (3, "stand")] {
@@ -220,9 +234,12 @@ fn a_late_request_does_not_undo_a_complete_pause() {
         let requests = || {
             let (sent, mut parser) = (proxy.seen().requests, redis::Parser::new());
             let mut sent = sent.as_slice();
-            let commands =
-                std::iter::from_fn(|| redis::from_redis_value(parser.parse_value(&mut sent).ok()?).ok());
-            commands.filter(|words: &Vec<String>| words.iter().any(|word| word == step)).collect::<Vec<_>>()
+            let commands = std::iter::from_fn(|| {
+                redis::from_redis_value(parser.parse_value(&mut sent).ok()?).ok()
+            });
+            commands
+                .filter(|words: &Vec<String>| words.iter().any(|word| word == step))
+                .collect::<Vec<_>>()
         };
         wait_until("the pause has sent the step", SOON, || !requests().is_empty());
         gate.open();
@@ -230,7 +247,8 @@ fn a_late_request_does_not_undo_a_complete_pause() {
         let late = requests().swap_remove(0);
         for server in &fleet.0 {
             server.redis.send(&late.iter().map(String::as_str).collect::<Vec<_>>());
-            // The late request has also written an entry, which would keep runs out for some seconds.
+            // The late request has also written an entry, which would keep runs out for some
+            // seconds.
             server.redis.send(&["DEL", "a:intent"]);
         }
         fleet
@@ -254,10 +272,12 @@ fn a_name_without_any_record_is_paused_with_a_warning_and_never_shown_as_idle() 
         .expect_status(0);
     fleet.run("-n -k nighlty true").finish().any_output().expect_status(75);
     fleet.run("resume nighlty nightly").finish().any_output().expect_status(0);
-    let table =
-        Run::of("script", ["-qec", "redlock-run status", "/dev/null"]).env("REDLOCK_RUN_URL", fleet.urls());
+    let table = Run::of("script", ["-qec", "redlock-run status", "/dev/null"])
+        .env("REDLOCK_RUN_URL", fleet.urls());
     let table = table.env("NO_COLOR", "1").finish().any_output().stdout_text();
-    let row = |name: &str| table.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned();
+    let row = |name: &str| {
+        table.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned()
+    };
     assert!(row("nightly").contains("idle") && row("nighlty").contains("no run known"), "{table}");
 }
 
@@ -267,7 +287,11 @@ fn a_pause_that_gives_up_names_the_cure_for_a_wait_through_a_third_lock() {
     let gate = fleet.gate();
     let third = fleet.job("-k third", &gate, "redlock-run -k child true");
     let parent = fleet.job("-k parent", &gate, "redlock-run -k third true");
-    fleet.run("pause -w 0 parent child").finish().stderr_contains("pause that lock too").expect_status(75);
+    fleet
+        .run("pause -w 0 parent child")
+        .finish()
+        .stderr_contains("pause that lock too")
+        .expect_status(75);
     let pause = fleet.waiting_pause("parent child third");
     gate.open();
     [third, parent, pause].into_iter().for_each(succeeds);
@@ -297,7 +321,8 @@ fn a_pause_inside_a_slot_says_whether_the_next_job_can_start_there() {
         ("2", ["an outer run still holds slot 'g:slot:2'", "job 'g' is paused"], 75),
     ] {
         let server = Server::start();
-        let run = |line: &str| Run::on(&server, line.split(' ')).env("REDLOCK_RUN_SLOT", slot).finish();
+        let run =
+            |line: &str| Run::on(&server, line.split(' ')).env("REDLOCK_RUN_SLOT", slot).finish();
         let paused = run("-k g --slots 3 redlock-run pause g").stderr_contains("no other job runs");
         paused.stderr_contains(said[0]).stderr_contains(said[1]).expect_status(0);
         run("-k g --slots 3 -nq true").expect_status(next_job);

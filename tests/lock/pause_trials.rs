@@ -1,6 +1,7 @@
 //! `pause` from 20 ms away: beside busy workers, and cut short at each of its steps.
 //!
-//! `REDLOCK_TRIALS=20` repeats the first, and tries every fault at each step on three nodes and in a cluster too.
+//! `REDLOCK_TRIALS=20` repeats the first, and tries every fault at each step on three nodes and in
+//! a cluster too.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -17,13 +18,18 @@ use crate::support::{JobDir, Run, Server, trials, wait_until};
 
 const JOB: Duration = Duration::from_secs(1);
 
-/// Ten workers loop on three slots at `near`, three of them with `-n`. The pause reaches Redis at `far`.
+/// Ten workers loop on three slots at `near`, three of them with `-n`. The pause reaches Redis at
+/// `far`.
 fn assert_pauses_beside_workers(near: &str, far: &str, dir: &Path) {
     let worker = |number| {
         let (option, rest) = if number < 3 { ("-n", 0.05) } else { ("-w1m", 0.0) };
-        let job = format!("echo $REDLOCK_RUN_FENCING_TOKEN >>started; sleep {}; echo >>ended", JOB.as_secs());
-        let script =
-            format!("while :; do redlock-run -q {option} --slots 3 -k work -c '{job}'; sleep {rest}; done");
+        let job = format!(
+            "echo $REDLOCK_RUN_FENCING_TOKEN >>started; sleep {}; echo >>ended",
+            JOB.as_secs()
+        );
+        let script = format!(
+            "while :; do redlock-run -q {option} --slots 3 -k work -c '{job}'; sleep {rest}; done"
+        );
         Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", near).in_dir(dir).spawn()
     };
     let _workers: Vec<_> = (0..10).map(worker).collect();
@@ -38,10 +44,16 @@ fn assert_pauses_beside_workers(near: &str, far: &str, dir: &Path) {
         let outcome = pause.finish().within(JOB + Duration::from_secs(2));
         slowest = slowest.max(outcome.took);
         outcome.any_output().expect_status(0);
-        stays("no job runs", JOB / 2, || read("started").lines().count() == read("ended").lines().count());
+        stays("no job runs", JOB / 2, || {
+            read("started").lines().count() == read("ended").lines().count()
+        });
         // A fencing token is the time at which Redis has granted the lock.
-        let last = read("started").lines().map(|token| token.parse::<u128>().expect("a token")).max();
-        assert!(last < Some(told), "a run got its lock at {last:?}, after the first line at {told}");
+        let last =
+            read("started").lines().map(|token| token.parse::<u128>().expect("a token")).max();
+        assert!(
+            last < Some(told),
+            "a run got its lock at {last:?}, after the first line at {told}"
+        );
         at(far, &["resume", "work"]).stderr_contains("resumed job 'work'").expect_status(0);
     }
     println!("{} pauses, the slowest in {slowest:.2?}", trials(1));
@@ -63,7 +75,8 @@ impl Fleet {
         Self { servers, near, far_url: far.url(), far }
     }
 
-    /// The cluster sends everybody to the proxies, so only the runs of [`KEY`] are near: they begin at its master.
+    /// The cluster sends everybody to the proxies, so only the runs of [`KEY`] are near: they begin
+    /// at its master.
     fn of_cluster() -> Option<Self> {
         if !Flavour::Redis6_2.needed_to("announce another port while it runs") {
             return None;
@@ -72,12 +85,14 @@ impl Fleet {
         let (near, servers) = (cluster.url(cluster.initial_master_of(KEY)), cluster.servers);
         let far = Far::on_ports(&servers.iter().map(Server::socket).collect::<Vec<_>>());
         let urls = far.url();
-        let ports: Vec<_> = urls.split(' ').map(|url| url.rsplit(':').next().expect("a port")).collect();
+        let ports: Vec<_> =
+            urls.split(' ').map(|url| url.rsplit(':').next().expect("a port")).collect();
         for (server, port) in servers.iter().zip(&ports) {
             server.redis.send(&["CONFIG", "SET", "cluster-announce-port", port]);
         }
         wait_until("each server knows the proxies", SOON, || {
-            let mut known = servers.iter().map(|server| server.redis.query::<String>(&["CLUSTER", "NODES"]));
+            let mut known =
+                servers.iter().map(|server| server.redis.query::<String>(&["CLUSTER", "NODES"]));
             known.all(|known| ports.iter().all(|port| known.contains(&format!(":{port}@"))))
         });
         Some(Self { servers, near, far_url: format!("redis://127.0.0.1:{}", ports[0]), far })
@@ -88,24 +103,31 @@ impl Fleet {
     }
 
     fn any_server_has(&self, key: &str) -> bool {
-        self.servers.iter().any(|server| !server.redis.query::<Vec<String>>(&["KEYS", key]).is_empty())
+        self.servers
+            .iter()
+            .any(|server| !server.redis.query::<Vec<String>>(&["KEYS", key]).is_empty())
     }
 
-    /// Loses the replies to round trip `step`, and sends `signal` meanwhile. Returns false if the pause has no such step.
+    /// Loses the replies to round trip `step`, and sends `signal` meanwhile. Returns false if the
+    /// pause has no such step.
     fn cut_short(&self, step: usize, signal: Option<Signal>) -> bool {
         self.servers.iter().for_each(|server| server.redis.send(&["FLUSHALL"]));
         let (url, far, names) = (&self.near, &self.far, ["id*", KEY, "new"]);
         at(url, &["-k", "idle", "true"]).expect_status(0);
         let dir = JobDir::new();
         let script = "echo $$; until [ -e go ]; do sleep 0.05; done";
-        let job = Run::without_url(["--ttl", "5m", "-k", KEY, "-c", script]).env("REDLOCK_RUN_URL", url);
+        let job =
+            Run::without_url(["--ttl", "5m", "-k", KEY, "-c", script]).env("REDLOCK_RUN_URL", url);
         let mut job = job.in_dir(dir.path()).spawn();
         job.job();
-        wait_until("the start is recorded", SOON, || self.any_server_has(&format!("*{KEY}*:runs*")));
+        wait_until("the start is recorded", SOON, || {
+            self.any_server_has(&format!("*{KEY}*:runs*"))
+        });
         let end_job = || std::fs::write(dir.path().join("go"), "").expect("a file");
         far.lose_reply(step);
-        let mut pause =
-            Run::without_url([&["pause"], &names[..]].concat()).env("REDLOCK_RUN_URL", &self.far_url).spawn();
+        let mut pause = Run::without_url([&["pause"], &names[..]].concat())
+            .env("REDLOCK_RUN_URL", &self.far_url)
+            .spawn();
         wait_until("it has come to the step", SOON, || {
             if pause.stderr_so_far().contains("waiting for") {
                 end_job();
@@ -121,17 +143,22 @@ impl Fleet {
         let held: Vec<_> = locks.into_iter().filter(|key| self.any_server_has(key)).collect();
         match signal {
             Some(SIGKILL) => outcome.expect_signal(SIGKILL),
-            // Several nodes can do without the lost reply, so the pause may be complete before the signal arrives.
+            // Several nodes can do without the lost reply, so the pause may be complete before the
+            // signal arrives.
             Some(_) if self.near.contains(' ') && outcome.code() == Some(0) => {
                 outcome.check(held == locks, "all paused");
             }
-            Some(_) => outcome.check(outcome.code() == Some(75) && held.is_empty(), "75, and all given back"),
+            Some(_) => outcome
+                .check(outcome.code() == Some(75) && held.is_empty(), "75, and all given back"),
             None => outcome.check(outcome.code() == Some(0) && held == locks, "0, and all paused"),
         }
         let shown = at(url, &["status", "--json"]).stdout_text();
         assert_eq!(shown.matches(r#""paused":true"#).count(), held.len(), "step {step}: {shown}");
         at(url, &[&["resume"], &names[..]].concat()).any_output().expect_status(0);
-        assert!(!locks.iter().any(|key| self.any_server_has(key)), "step {step}: a server keeps a pause");
+        assert!(
+            !locks.iter().any(|key| self.any_server_has(key)),
+            "step {step}: a server keeps a pause"
+        );
         for key in locks {
             at(url, &["-n", "-k", key, "true"]).expect_status(0);
         }
@@ -187,11 +214,14 @@ fn resume_outlasts_a_lost_reply_at_each_of_its_steps() {
         at(&server.url(), &["pause", KEY]).any_output().expect_status(0);
         far.lose_reply(step);
         let mut resume = Run::without_url(["resume", "--url", &far.url(), KEY]).spawn();
-        wait_until("it has come to the step", SOON, || far.has_lost_reply() || resume.status().is_some());
+        wait_until("it has come to the step", SOON, || {
+            far.has_lost_reply() || resume.status().is_some()
+        });
         let was_cut = far.has_lost_reply();
         far.hang_up();
         let outcome = resume.finish();
-        outcome.check(!outcome.stderr_text().contains("nothing was paused"), "no denial of the pause");
+        outcome
+            .check(!outcome.stderr_text().contains("nothing was paused"), "no denial of the pause");
         outcome.any_output().expect_status(0);
         assert!(!server.redis.exists(KEY) && (was_cut || step > 3));
         if !was_cut {

@@ -1,5 +1,5 @@
-//! If the lock is lost in any way before the job exits with 0, the run exits with 79. Runs 10 trials with random
-//! timing, or `REDLOCK_TRIALS`.
+//! If the lock is lost in any way before the job exits with 0, the run exits with 79. Runs 10
+//! trials with random timing, or `REDLOCK_TRIALS`.
 
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,8 +26,8 @@ enum Loss {
 enum Cut {
     Never,
     WithTheLoss,
-    /// This long after the job was allowed to exit. The release may be in flight by then, and the run cannot know
-    /// whether Redis executed it, so status 0 is allowed.
+    /// This long after the job was allowed to exit. The release may be in flight by then, and the
+    /// run cannot know whether Redis executed it, so status 0 is allowed.
     AfterTheEnd(Duration),
 }
 
@@ -38,12 +38,19 @@ fn the_run_exits_79_if_the_lock_was_lost_before_the_job_succeeded() {
     println!("seed {seed}");
     let ambiguous: usize = thread::scope(|scope| {
         let count_ambiguous = |first| {
-            (first..trials).step_by(WORKERS).filter(|number| !loss_is_reported(seed, *number as u64)).count()
+            (first..trials)
+                .step_by(WORKERS)
+                .filter(|number| !loss_is_reported(seed, *number as u64))
+                .count()
         };
-        let workers: Vec<_> = (0..WORKERS).map(|first| scope.spawn(move || count_ambiguous(first))).collect();
+        let workers: Vec<_> =
+            (0..WORKERS).map(|first| scope.spawn(move || count_ambiguous(first))).collect();
         workers.into_iter().map(|worker| worker.join().expect("79 in each trial")).sum()
     });
-    println!("79 in {} trials; 0 in {ambiguous} more with a cut after the job's end", trials - ambiguous);
+    println!(
+        "79 in {} trials; 0 in {ambiguous} more with a cut after the job's end",
+        trials - ambiguous
+    );
 }
 
 /// Runs one trial. Returns false if the run exited with 0 and [`Cut::AfterTheEnd`] allows that.
@@ -76,8 +83,9 @@ fn loss_is_reported(seed: u64, number: u64) -> bool {
         ]),
         Loss::Restarted(_) => server.kill(),
     }
-    let cut_all =
-        |server: &Server| drop(server.redis.try_query::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]));
+    let cut_all = |server: &Server| {
+        drop(server.redis.try_query::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]))
+    };
     if cut == Cut::WithTheLoss {
         cut_all(&server);
     }
@@ -93,7 +101,8 @@ fn loss_is_reported(seed: u64, number: u64) -> bool {
         cut_all(&server);
     }
     let outcome = run.finish();
-    let expected = format!("79 under seed {seed} in trial {number}: {loss:?}, cut {cut:?}, TCP {over_tcp}");
+    let expected =
+        format!("79 under seed {seed} in trial {number}: {loss:?}, cut {cut:?}, TCP {over_tcp}");
     let ambiguous = outcome.code() == Some(0) && matches!(cut, Cut::AfterTheEnd(_));
     outcome.check(ambiguous || outcome.code() == Some(79), &expected);
     !ambiguous

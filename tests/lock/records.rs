@@ -26,7 +26,10 @@ fn the_record_of_a_failed_run_says_when_the_last_success_was() {
     sh(&server, &[], "true").finish().expect_status(0);
     let success = last_run(&server)["ended"].clone();
     sh(&server, &[], "exit 3").finish().expect_status(3);
-    sh(&server, &[], "kill -SEGV $$").finish().any_output().expect_signal(nix::sys::signal::Signal::SIGSEGV);
+    sh(&server, &[], "kill -SEGV $$")
+        .finish()
+        .any_output()
+        .expect_signal(nix::sys::signal::Signal::SIGSEGV);
     assert_eq!(last_run(&server)["succeeded"], success);
     let mut run = holding(&server, &[]);
     run.signal(SIGKILL);
@@ -48,7 +51,10 @@ fn a_lock_found_lost_at_release_is_recorded_as_lost() {
     let success = last_run(&server)["ended"].clone();
     let job = format!("redis-cli -s {} del job >/dev/null", server.socket().display());
     sh(&server, &[], &job).finish().any_output().expect_status(79);
-    assert_eq!((&last_run(&server)["lost"], &last_run(&server)["succeeded"]), (&Value::Bool(true), &success));
+    assert_eq!(
+        (&last_run(&server)["lost"], &last_run(&server)["succeeded"]),
+        (&Value::Bool(true), &success)
+    );
     assert_eq!(history(&server).len(), 2, "{:?}", history(&server));
 }
 
@@ -68,7 +74,10 @@ fn a_full_history_drops_the_oldest_success_first_but_none_of_the_ten_newest_runs
     assert!(kept.len() < 31 && kept.ends_with(&[0, 0, 3]), "{kept:?}");
     assert!((6500..=8192).contains(&size()), "{}", size());
     let kept = kept_after(&server, &note, (10..40).chain([0, 0]));
-    assert!(kept.starts_with(&[0, 0, 39, 38]) && !kept[2..].contains(&0) && !kept.contains(&3), "{kept:?}");
+    assert!(
+        kept.starts_with(&[0, 0, 39, 38]) && !kept[2..].contains(&0) && !kept.contains(&3),
+        "{kept:?}"
+    );
     assert!((6500..=8192).contains(&size()), "{}", size());
 }
 
@@ -85,22 +94,27 @@ fn a_run_of_an_older_version_enters_the_history_and_keeps_the_last_success() {
     let server = Server::start();
     sh(&server, &[], "true").finish().expect_status(0);
     let success = last_run(&server)["ended"].clone();
-    let (fencing, ended) = (last_run(&server)["fencing"].clone(), success.as_u64().expect("a time") + 1);
+    let (fencing, ended) =
+        (last_run(&server)["fencing"].clone(), success.as_u64().expect("a time") + 1);
     let old_record = format!(
         r#"{{"fencing":{fencing},"ended":{ended},"status":9,"holder":"root@old","pid":7,"program":"sh","since":""}}"#
     );
     server.redis.send(&["SET", "job:last", &old_record]);
     sh(&server, &[], "exit 3").finish().expect_status(3);
     assert_eq!(last_run(&server)["succeeded"], success);
-    let statuses: Vec<_> = history(&server).iter().filter_map(|run| run["status"].as_i64()).collect();
+    let statuses: Vec<_> =
+        history(&server).iter().filter_map(|run| run["status"].as_i64()).collect();
     assert_eq!(statuses, [3, 9, 0]);
 }
 
 /// One script both stores the records and releases the lock.
 #[test]
 fn foreign_data_at_the_history_key_is_kept_and_the_lock_is_released() {
-    let values: [&[&str]; 3] =
-        [&["SET", "job:runs", "theirs"], &["RPUSH", "job:runs", "theirs"], &["HSET", "job:runs", "a", "b"]];
+    let values: [&[&str]; 3] = [
+        &["SET", "job:runs", "theirs"],
+        &["RPUSH", "job:runs", "theirs"],
+        &["HSET", "job:runs", "a", "b"],
+    ];
     for value in values {
         let server = Server::start();
         server.redis.send(value);
@@ -127,7 +141,8 @@ fn without_access_to_the_history_key_the_other_records_are_written() {
     assert!(server.redis.exists("job:tick") && last_run(&server)["status"] == 3);
 }
 
-/// Fencing tokens follow the clock of Redis once their counter has expired, and the time of an end is that of its host.
+/// Fencing tokens follow the clock of Redis once their counter has expired, and the time of an end
+/// is that of its host.
 #[test]
 fn a_run_under_clocks_that_were_a_year_ahead_hides_no_later_failure() {
     const YEAR: u64 = 365 * 86_400_000;
@@ -139,9 +154,14 @@ fn a_run_under_clocks_that_were_a_year_ahead_hides_no_later_failure() {
         let record: serde_json::Value = right.parse().expect("JSON");
         let shift = |text: String, (member, by): (&str, u64)| {
             let number = record[member].as_u64().expect("a number");
-            text.replace(&format!("\"{member}\":{number}"), &format!("\"{member}\":{}", number + by))
+            text.replace(
+                &format!("\"{member}\":{number}"),
+                &format!("\"{member}\":{}", number + by),
+            )
         };
-        let ahead = [("fencing", server_ahead * 1000), ("ended", host_ahead)].into_iter().fold(right, shift);
+        let ahead = [("fencing", server_ahead * 1000), ("ended", host_ahead)]
+            .into_iter()
+            .fold(right, shift);
         server.redis.send(&["MSET", "job:last", &ahead, "job:runs", &format!("{ahead}\n")]);
         server.redis.send(&["DEL", "job:fence"]);
         run("-k job false").expect_status(1);

@@ -1,4 +1,5 @@
-//! Releasing the lock: as soon as the job has ended, never earlier, and without touching other locks.
+//! Releasing the lock: as soon as the job has ended, never earlier, and without touching other
+//! locks.
 
 use std::time::{Duration, Instant};
 
@@ -79,7 +80,10 @@ fn a_success_stays_a_success_when_the_release_fails() {
     run.job();
     server.kill();
     gate.open();
-    run.finish().stdout(run.stdout_so_far()).stderr_contains("could not release lock 'job'").expect_status(0);
+    run.finish()
+        .stdout(run.stdout_so_far())
+        .stderr_contains("could not release lock 'job'")
+        .expect_status(0);
 }
 
 /// Guards against waiting for EOF on a pipe that a daemon keeps open (MagnaCapax/PMSS#905).
@@ -92,13 +96,16 @@ fn a_job_that_leaves_a_daemon_returns_at_once_and_the_daemon_lives() {
     outcome.stdout(format!("{daemon}\n")).expect_status(0);
     assert!(!server.redis.exists(KEY));
     // The daemon may still be starting.
-    wait_until("the daemon is running", SOON, || run.processes().iter().any(|process| process.pid == daemon));
+    wait_until("the daemon is running", SOON, || {
+        run.processes().iter().any(|process| process.pid == daemon)
+    });
 }
 
 #[test]
 fn command_substitution_returns_when_the_job_exits() {
     let server = Server::start();
-    let line = "x=$(redlock-run --key job -- sh -c 'echo hi; sleep 600 >/dev/null 2>&1 &'); echo \"[$x]\"";
+    let line =
+        "x=$(redlock-run --key job -- sh -c 'echo hi; sleep 600 >/dev/null 2>&1 &'); echo \"[$x]\"";
     Run::of("sh", ["-c", line])
         .env("REDLOCK_RUN_URL", server.url())
         .finish()
@@ -111,7 +118,8 @@ fn command_substitution_returns_when_the_job_exits() {
 #[test]
 fn a_job_that_cleans_up_for_longer_than_its_ttl_keeps_its_lock() {
     let server = Server::start();
-    let script = "exec 2>/dev/null; trap 'sleep 5; exit 3' TERM; echo $$; while :; do sleep 0.02; done";
+    let script =
+        "exec 2>/dev/null; trap 'sleep 5; exit 3' TERM; echo $$; while :; do sleep 0.02; done";
     let mut run = sh(&server, &["--ttl", "3s"], script).spawn();
     let job = run.job();
     run.signal(Signal::SIGTERM);
@@ -120,7 +128,8 @@ fn a_job_that_cleans_up_for_longer_than_its_ttl_keeps_its_lock() {
     assert!(!server.redis.exists(KEY));
 }
 
-/// The shell dies of TERM. Its children must not keep running without the lock (hashicorp/consul#2022).
+/// The shell dies of TERM. Its children must not keep running without the lock
+/// (hashicorp/consul#2022).
 #[test]
 fn a_job_that_was_stopped_keeps_its_lock_until_its_last_process_is_gone() {
     let server = Server::start();
@@ -164,8 +173,11 @@ fn assert_held_until_dead(server: &Server, job: &[Process]) {
 /// The job's shell and its subshells.
 fn job_shells(all: &[Process], wrapper: i32) -> Vec<Process> {
     let name_is_sh = |pid| crate::support::proc::name(pid).as_deref() == Some("sh");
-    let found: Vec<_> =
-        all.iter().filter(|process| process.pid != wrapper && name_is_sh(process.pid)).cloned().collect();
+    let found: Vec<_> = all
+        .iter()
+        .filter(|process| process.pid != wrapper && name_is_sh(process.pid))
+        .cloned()
+        .collect();
     assert!(found.len() >= 2, "the shell and its subshell: {found:?}");
     found
 }

@@ -25,7 +25,8 @@ fn finish_undisturbed(server: &Server, mut run: Running, gate: &Gate) {
     let told = outcome.stderr_text();
     let is_resolved = told.lines().count() == 2
         && told.contains("trying again\n")
-        && (told.ends_with("renewed lock 'job' again\n") || told.contains("\nredlock-run: released lock"));
+        && (told.ends_with("renewed lock 'job' again\n")
+            || told.contains("\nredlock-run: released lock"));
     outcome.check(told.is_empty() || is_resolved, "at most one warning, and then its all-clear");
     outcome.any_output().expect_status(0);
     assert!(!server.redis.exists(KEY));
@@ -164,8 +165,8 @@ fn slow_replies_do_no_harm() {
     finish_undisturbed(&server, run, &gate);
 }
 
-/// Runs a 7 s job with a 9 s lease; without a renewal it would get TERM after 6.4 s. Each reply takes `delay`. The
-/// first connection is closed while idle, so the renewal has to reconnect.
+/// Runs a 7 s job with a 9 s lease; without a renewal it would get TERM after 6.4 s. Each reply
+/// takes `delay`. The first connection is closed while idle, so the renewal has to reconnect.
 fn assert_renewed_with_slow_replies(delay: Duration, database: &str, options: &[&str]) {
     let Some(outcome) = retry_if_stalled(Duration::from_millis(500), || {
         let server = Server::start();
@@ -173,7 +174,8 @@ fn assert_renewed_with_slow_replies(delay: Duration, database: &str, options: &[
         proxy.set(Mode::Delay(delay));
         let url = format!("{}{database}", proxy.url());
         let options = [&["--ttl", "9s"], options].concat();
-        let mut run = sh(&server, &options, "echo $$; exec sleep 7").env("REDLOCK_RUN_URL", url).spawn();
+        let mut run =
+            sh(&server, &options, "echo $$; exec sleep 7").env("REDLOCK_RUN_URL", url).spawn();
         run.job();
         server.redis.send(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
         run.finish()

@@ -1,4 +1,5 @@
-//! What an uncontended run costs: one request to acquire, one to release, and nothing else. And what a hand-over costs.
+//! What an uncontended run costs: one request to acquire, one to release, and nothing else. And
+//! what a hand-over costs.
 
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP, SIGTERM};
 
@@ -122,14 +123,18 @@ fn a_hand_over_costs_two_round_trips_with_one_waiter_and_with_twenty() {
             (Waiters::on(&server), [(); 2].map(|()| Proxy::on_port(&server)));
         let mut first = Some(waiters.holding(&[]));
         let mut holder = waiters.wait("holder", &["--ttl", "1h", "--url", of_holder.url()], SLEEPS);
-        // A lone waiter may come after the grant. Of several, the holder knows the next from its grant.
+        // A lone waiter may come after the grant. Of several, the holder knows the next from its
+        // grant.
         if let Some(first) = first.take_if(|_| count == 1) {
             end(first);
             holder.job();
         }
         // With `--no-trace`, the next run sends no record of its start.
-        let mut runs =
-            vec![waiters.wait("next", &["--no-trace", "--ttl", "1h", "--url", of_next.url()], SLEEPS)];
+        let mut runs = vec![waiters.wait(
+            "next",
+            &["--no-trace", "--ttl", "1h", "--url", of_next.url()],
+            SLEEPS,
+        )];
         runs.extend(waiters.several(count - 1, &[]));
         first.into_iter().for_each(end);
         holder.job();
@@ -154,7 +159,11 @@ fn a_hand_over_costs_two_round_trips_with_one_waiter_and_with_twenty() {
         holder.signal(SIGTERM);
         wait_until("the lock is released", SOON, || !server.redis.exists(KEY));
         // Behind the next waiter, one more is woken to check that it comes.
-        assert_eq!(server.redis.calls("rpush") - wake_ups, count.min(2) as u64, "wake-ups without a reply");
+        assert_eq!(
+            server.redis.calls("rpush") - wake_ups,
+            count.min(2) as u64,
+            "wake-ups without a reply"
+        );
         runs[0].signal(SIGCONT);
         runs[0].job();
         assert_eq!(of_next.seen().round_trips - trips, 1, "{count} waiters");

@@ -13,13 +13,15 @@ use crate::support::{Outcome, Run, Server, container, tools, wait_until};
 
 /// A daily schedule in UTC whose last tick was `minutes` ago, and that tick.
 fn daily(minutes: i64) -> (String, Timestamp) {
-    let tick = Timestamp::from_second((Timestamp::now().as_second() / 60 - minutes) * 60).expect("a time");
+    let tick =
+        Timestamp::from_second((Timestamp::now().as_second() / 60 - minutes) * 60).expect("a time");
     (tick.strftime("CRON_TZ=UTC %M %H * * *").to_string(), tick)
 }
 
 /// The command line is always the same, as in a shared crontab.
 fn job(server: &Server, expression: &str, options: &[&str], script: &str) -> Run {
-    sh(server, &[&["--schedule", expression], options].concat(), "eval \"$DOES\"").env("DOES", script)
+    sh(server, &[&["--schedule", expression], options].concat(), "eval \"$DOES\"")
+        .env("DOES", script)
 }
 
 fn status(server: &Server, args: &[&str]) -> Outcome {
@@ -32,7 +34,10 @@ fn pass(server: &Server, minutes: u64) {
     let record: Value = serde_json::from_str(&text).expect("JSON");
     let earlier = ["tick", "phase", "next", "then"].iter().fold(text, |text, member| {
         let time = record[member].as_u64().expect("a time");
-        text.replace(&format!("\"{member}\":{time}"), &format!("\"{member}\":{}", time - minutes * 60_000))
+        text.replace(
+            &format!("\"{member}\":{time}"),
+            &format!("\"{member}\":{}", time - minutes * 60_000),
+        )
     });
     server.redis.send(&["SET", "job:tick", &earlier]);
     server.redis.send(&["DEL", "job:last", "job:runs"]);
@@ -45,8 +50,9 @@ fn the_first_host_runs_the_tick_and_the_others_wait_for_it_in_silence() {
         let urls = servers[..count].iter().map(Server::url).collect::<Vec<_>>().join(" ");
         servers[0].redis.send(&["FLUSHALL"]);
         let ((expression, tick), gate) = (daily(0), Gate::new(&servers[0]));
-        let host =
-            |script: &str| job(&servers[0], &expression, &[], script).env("REDLOCK_RUN_URL", &urls).spawn();
+        let host = |script: &str| {
+            job(&servers[0], &expression, &[], script).env("REDLOCK_RUN_URL", &urls).spawn()
+        };
         let mut first = host(&format!("echo $REDLOCK_RUN_TICK; {}", gate.wait()));
         first.wait_for_stdout("\n");
         let mut second = host("echo ran");
@@ -56,7 +62,10 @@ fn the_first_host_runs_the_tick_and_the_others_wait_for_it_in_silence() {
             .finish()
             .expect_status(75);
         gate.open();
-        first.finish().stdout(format!("{}\n", tick.display_with_offset(Offset::UTC))).expect_status(0);
+        first
+            .finish()
+            .stdout(format!("{}\n", tick.display_with_offset(Offset::UTC)))
+            .expect_status(0);
         second.finish().expect_status(0);
     }
 }
@@ -68,7 +77,8 @@ fn a_failed_tick_is_not_repeated_and_a_retry_does_not_turn_green() {
     job(&server, &expression, &[], "exit 3").finish().expect_status(3);
     job(&server, &expression, &["-E", "0"], "echo ran").finish().expect_status(75);
     // With --once-per the status stays 0, but its records tell of a failure too.
-    let once_per = |script| sh(&server, &["--once-per", "1d"], "eval \"$DOES\"").env("DOES", script).finish();
+    let once_per =
+        |script| sh(&server, &["--once-per", "1d"], "eval \"$DOES\"").env("DOES", script).finish();
     once_per("echo ran").expect_status(0);
     server.redis.send(&["FLUSHALL"]);
     once_per("exit 3").expect_status(3);
@@ -79,7 +89,8 @@ fn a_failed_tick_is_not_repeated_and_a_retry_does_not_turn_green() {
 fn a_tick_whose_lock_turns_out_lost_is_no_success() {
     let (server, (expression, _)) = (Server::start(), daily(0));
     let gate = Gate::new(&server);
-    let mut run = job(&server, &expression, &["--ttl", "1h"], &format!("echo $$; {}", gate.wait())).spawn();
+    let mut run =
+        job(&server, &expression, &["--ttl", "1h"], &format!("echo $$; {}", gate.wait())).spawn();
     run.job();
     server.redis.send(&["DEL", KEY]);
     gate.open();
@@ -94,7 +105,11 @@ fn a_late_run_says_which_tick_it_is_for() {
     let (server, (expression, tick)) = (Server::start(), daily(11 * 60));
     let run = |options| job(&server, &expression, options, "echo ran").finish();
     let late = format!(" late, for the tick {} (UTC)\n", tick.display_with_offset(Offset::UTC));
-    run(&[]).stdout("ran\n").stderr_contains("running 'sh' 11h").stderr_contains(&late).expect_status(0);
+    run(&[])
+        .stdout("ran\n")
+        .stderr_contains("running 'sh' 11h")
+        .stderr_contains(&late)
+        .expect_status(0);
     run(&[]).expect_status(0);
     server.redis.send(&["FLUSHALL"]);
     run(&["-q"]).stdout("ran\n").expect_status(0);
@@ -107,7 +122,10 @@ fn a_typed_line_obeys_the_schedule_and_is_told_who_ran_the_tick() {
     let line = format!("redlock-run --schedule '{}' --key job -- echo ran", daily(0).0);
     assert_eq!(bash.run(&line).trim(), "ran");
     let shown = bash.run(&line);
-    assert!(shown.contains("'echo' was run by ") && shown.contains("leave --schedule out"), "{shown}");
+    assert!(
+        shown.contains("'echo' was run by ") && shown.contains("leave --schedule out"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -120,7 +138,10 @@ fn the_zone_is_the_one_named_or_else_that_of_tz() {
         ("CRON_TZ=UTC @daily", "Nowhere/Land", "+00:00"),
     ];
     if std::path::Path::new("/usr/share/zoneinfo/Asia/Tokyo").exists() {
-        cases.extend([("CRON_TZ=Asia/Tokyo @daily", "UTC", "+09:00"), ("@daily", ":Asia/Tokyo", "+09:00")]);
+        cases.extend([
+            ("CRON_TZ=Asia/Tokyo @daily", "UTC", "+09:00"),
+            ("@daily", ":Asia/Tokyo", "+09:00"),
+        ]);
     } else {
         crate::support::skip("zones by name need tzdata");
     }
@@ -132,7 +153,11 @@ fn the_zone_is_the_one_named_or_else_that_of_tz() {
         run.finish().stdout_contains(&format!("T00:00:00{offset}\n")).expect_status(0);
     }
     sh(&server, &[], "true").env("TZ", "Nowhere/Land").finish().expect_status(0);
-    Run::on(&server, ["status"]).env("TZ", "Nowhere/Land").finish().stdout_contains("ok").expect_status(0);
+    Run::on(&server, ["status"])
+        .env("TZ", "Nowhere/Land")
+        .finish()
+        .stdout_contains("ok")
+        .expect_status(0);
 }
 
 #[test]
@@ -150,7 +175,9 @@ fn an_image_without_zone_data_has_utc_and_rules_but_no_names() {
     for expression in ["@daily", "CRON_TZ=UTC @daily"] {
         run(expression).stdout_contains("T00:00:00+00:00").expect_status(0);
     }
-    run("CRON_TZ=CET-1CEST,M3.5.0,M10.5.0/3 @yearly").stdout_contains("T00:00:00+01:00").expect_status(0);
+    run("CRON_TZ=CET-1CEST,M3.5.0,M10.5.0/3 @yearly")
+        .stdout_contains("T00:00:00+01:00")
+        .expect_status(0);
     run("CRON_TZ=Europe/Berlin @daily").stderr_contains("install tzdata").expect_status(78);
 }
 
@@ -158,9 +185,13 @@ fn an_image_without_zone_data_has_utc_and_rules_but_no_names() {
 fn a_host_in_another_zone_says_why_it_does_nothing() {
     let server = Server::start();
     let expression = daily(0).0.replace("CRON_TZ=UTC ", "");
-    let run = |zone: &str, options| job(&server, &expression, options, "echo ran").env("TZ", zone).finish();
+    let run = |zone: &str, options| {
+        job(&server, &expression, options, "echo ran").env("TZ", zone).finish()
+    };
     run("UTC", &[]).stdout("ran\n").expect_status(0);
-    run("EST5", &[]).stderr_contains("hosts are in different time zones; add CRON_TZ=").expect_status(0);
+    run("EST5", &[])
+        .stderr_contains("hosts are in different time zones; add CRON_TZ=")
+        .expect_status(0);
     run("EST5", &["-q"]).expect_status(0);
 }
 
@@ -201,11 +232,25 @@ fn a_host_whose_clock_is_far_ahead_names_both_clocks() {
         return crate::support::skip("faketime cannot change the clock of a static program");
     }
     let server = Server::start();
-    let line = ["-m", "-f", "+1h", "redlock-run", "--schedule", "*/5 * * * *", "--key", KEY, "echo", "ran"];
+    let line = [
+        "-m",
+        "-f",
+        "+1h",
+        "redlock-run",
+        "--schedule",
+        "*/5 * * * *",
+        "--key",
+        KEY,
+        "echo",
+        "ran",
+    ];
     let run = Run::of("faketime", line)
         .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
         .env("REDLOCK_RUN_URL", server.url());
-    run.finish().stderr_contains("its clock says 2").stderr_contains("this host's clock 2").expect_status(78);
+    run.finish()
+        .stderr_contains("its clock says 2")
+        .stderr_contains("this host's clock 2")
+        .expect_status(78);
     assert!(!server.redis.exists("job:tick") && !server.redis.exists(KEY));
 }
 
@@ -226,7 +271,10 @@ fn a_second_line_with_the_same_key_is_refused() {
     let (server, (expression, _)) = (Server::start(), daily(0));
     job(&server, &expression, &[], "true").finish().expect_status(0);
     let other = Run::on(&server, ["--schedule", &expression, "--key", KEY, "echo", "ran"]).finish();
-    other.stderr_contains("a key of its own").stderr_contains("leave --schedule out").expect_status(78);
+    other
+        .stderr_contains("a key of its own")
+        .stderr_contains("leave --schedule out")
+        .expect_status(78);
 }
 
 #[test]
@@ -234,7 +282,10 @@ fn the_longest_note_does_not_make_the_record_unreadable() {
     let (server, (expression, _)) = (Server::start(), daily(0));
     let wide = "𝄞".repeat(200);
     for _ in 0..2 {
-        job(&server, &expression, &["--note", &wide], "true").env("LOGNAME", &wide).finish().expect_status(0);
+        job(&server, &expression, &["--note", &wide], "true")
+            .env("LOGNAME", &wide)
+            .finish()
+            .expect_status(0);
         assert!(server.redis.get("job:tick").expect("a record").len() <= 1100);
     }
 }
@@ -245,7 +296,8 @@ fn status_knows_the_next_tick_and_when_it_is_overdue() {
     job(&server, &expression, &[], "true").finish().expect_status(0);
     let next = tick + SignedDuration::from_hours(24);
     status(&server, &["--json"]).stdout_contains(&format!("\"next\":\"{next}\"")).expect_status(0);
-    let metric = format!("redlock_run_next_run_timestamp_seconds{{lock=\"job\"}} {}", next.as_second());
+    let metric =
+        format!("redlock_run_next_run_timestamp_seconds{{lock=\"job\"}} {}", next.as_second());
     status(&server, &["--metrics"]).stdout_contains(&metric).expect_status(0);
     let overdue = || status(&server, &["--overdue", KEY]);
     pass(&server, 24 * 60 + 88);

@@ -32,7 +32,8 @@ fn nodes_with_lock(servers: &[Server]) -> usize {
 #[test]
 fn the_lock_is_acquired_and_released_on_every_node() {
     let servers = servers(3);
-    let options: Vec<String> = servers.iter().flat_map(|server| ["--url".into(), server.tcp_url()]).collect();
+    let options: Vec<String> =
+        servers.iter().flat_map(|server| ["--url".into(), server.tcp_url()]).collect();
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
     let mut run = run_on("redis://127.0.0.1:1", &options, SLEEPS).spawn();
     run.job();
@@ -69,7 +70,9 @@ fn a_failing_minority_does_not_affect_the_run() {
                 Fault::Killed => server.kill(),
                 Fault::Stopped => server.pause(),
                 Fault::Trickling => proxy.set(Mode::Trickle(Duration::from_millis(200))),
-                Fault::WrongPassword => server.redis.send(&["CONFIG", "SET", "requirepass", "S3cret"]),
+                Fault::WrongPassword => {
+                    server.redis.send(&["CONFIG", "SET", "requirepass", "S3cret"])
+                }
             }
         }
         let all_urls = format!("{} {}", urls(&servers[..healthy]), faulty_urls.join(" "));
@@ -173,7 +176,10 @@ fn exactly_one_of_many_simultaneous_runs_gets_the_lock() {
         let servers = servers(3);
         let all_urls = urls(&servers);
         let gate = Gate::new(&servers[0]);
-        let script = format!("{}; exec redlock-run -q -n -k {KEY} -- sh -c 'echo ran; sleep 3'", gate.wait());
+        let script = format!(
+            "{}; exec redlock-run -q -n -k {KEY} -- sh -c 'echo ran; sleep 3'",
+            gate.wait()
+        );
         let mut runs: Vec<_> = (0..30)
             .map(|_| Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", &all_urls).spawn())
             .collect();
@@ -181,7 +187,10 @@ fn exactly_one_of_many_simultaneous_runs_gets_the_lock() {
         let outcomes: Vec<Outcome> = runs.iter_mut().map(crate::support::Running::finish).collect();
         let ran = outcomes.iter().filter(|outcome| outcome.stdout_text() == "ran\n").count();
         let codes: Vec<_> = outcomes.iter().map(|outcome| outcome.code().unwrap_or(-1)).collect();
-        assert!(ran == 1 && codes.iter().filter(|code| **code == 75).count() == 29, "{ran} ran: {codes:?}");
+        assert!(
+            ran == 1 && codes.iter().filter(|code| **code == 75).count() == 29,
+            "{ran} ran: {codes:?}"
+        );
     }
 }
 
@@ -202,8 +211,8 @@ fn a_waiter_is_woken_by_the_release() {
 #[test]
 fn a_no_wait_run_gives_up_early_if_nodes_hang_after_a_split_vote() {
     let servers = servers(3);
-    // Two other clients hold one node each, so there is no majority. With `-n`, retries end after 2 s, long before the
-    // command timeout.
+    // Two other clients hold one node each, so there is no majority. With `-n`, retries end after
+    // 2 s, long before the command timeout.
     servers[0].redis.send(&["SET", KEY, "one", "PX", "60000"]);
     servers[1].redis.send(&["SET", KEY, "another", "PX", "60000"]);
     let began = Instant::now();
@@ -278,8 +287,8 @@ fn status_reports_the_state_of_the_majority() {
     status().finish().stderr_contains("too few nodes answer").expect_status(69);
 }
 
-/// Redis reads only the first 16 KiB from a client that has gone. If those end between an attempt and its release, the
-/// lock stays on that node.
+/// Redis reads only the first 16 KiB from a client that has gone. If those end between an attempt
+/// and its release, the lock stays on that node.
 #[test]
 fn a_waiter_leaves_no_lock_on_a_node_that_was_stalled() {
     if !Flavour::Redis6_0.needed_to("catch up, after a stall, with a client that is gone") {
@@ -310,12 +319,16 @@ fn a_waiter_leaves_no_lock_on_a_node_that_was_stalled() {
 fn a_lock_is_still_held_when_one_of_its_two_nodes_is_down() {
     let mut servers = servers(3);
     let urls = urls(&servers);
-    let verb = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish().any_output();
+    let verb =
+        |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish().any_output();
     verb(&["acquire", "--ttl", "1h", KEY]).expect_status(0);
     wait_until("each node has the lock", SOON, || nodes_with_lock(&servers) == 3);
     servers[2].redis.send(&["DEL", KEY]);
     servers[0].kill();
-    run_on(&urls, &["-w", "2s"], "true").finish().stderr_contains("on a majority").expect_status(69);
+    run_on(&urls, &["-w", "2s"], "true")
+        .finish()
+        .stderr_contains("on a majority")
+        .expect_status(69);
     assert!(servers[1].redis.calls("eval") < 100, "the waiter did not pause between attempts");
     verb(&["status", KEY]).stdout_contains("held").expect_status(0);
     verb(&["release", "--force", KEY]).expect_status(0);

@@ -33,7 +33,9 @@ fn assert_readers_share_and_a_writer_is_alone(waiters: &Waiters<'_>) {
     waiters.run(&["-n"], ":").finish().stderr_contains("--shared").expect_status(75);
     let writer = waiters.wait("writer", &[], SLEEPS);
     end(first);
-    stays("the writer waits for the second", Duration::from_millis(300), || waiters.served().is_empty());
+    stays("the writer waits for the second", Duration::from_millis(300), || {
+        waiters.served().is_empty()
+    });
     waiters.hand_over(second, "writer", Duration::from_millis(600));
     waiters.run(&["-s", "-n"], ":").finish().stderr_contains("is held by").expect_status(75);
     end(writer);
@@ -79,7 +81,8 @@ fn a_waiting_writer_keeps_later_readers_out() {
     let waiters = Waiters::on(&server);
     let reader = waiters.holding(SHARED);
     let writer = waiters.wait("writer", &[], ":");
-    let refused = waiters.run(&["-s", "-n"], ":").finish().stderr_contains("a writer waits for them: ");
+    let refused =
+        waiters.run(&["-s", "-n"], ":").finish().stderr_contains("a writer waits for them: ");
     refused.stderr_contains(&format!("(pid {}, sh)", writer.pid())).expect_status(75);
     let later = waiters.wait("reader", SHARED, ":");
     waiters.hand_over(reader, "writer reader", SOON);
@@ -159,7 +162,8 @@ fn a_reader_whose_share_is_gone_loses_the_lock_and_leaves_a_writer_alone() {
     let waiters = Waiters::at(servers.each_ref().map(Server::url).join(" "), &servers);
     let mut reader = waiters.holding(BRIEFLY);
     wait_until("all nodes have its share", SOON, || servers.iter().all(|it| it.redis.exists(KEY)));
-    let writer = r#"{"token":"11111111-1111-4111-8111-111111111111","holder":"u@h","pid":1,"program":"p"}"#;
+    let writer =
+        r#"{"token":"11111111-1111-4111-8111-111111111111","holder":"u@h","pid":1,"program":"p"}"#;
     servers[0].redis.send(&["SET", KEY, writer, "PX", "600000"]);
     servers[1].redis.send(&["DEL", KEY]);
     servers[2].redis.send(&["DEL", KEY]);
@@ -172,7 +176,9 @@ fn a_node_that_has_lost_a_share_gets_it_back() {
     let servers = [Server::start(), Server::start(), Server::start()];
     let waiters = Waiters::at(servers.each_ref().map(Server::url).join(" "), &servers);
     let _readers = (waiters.holding(BRIEFLY), waiters.holding(BRIEFLY));
-    wait_until("all nodes have both", SOON, || servers.iter().all(|server| shares(server).len() == 2));
+    wait_until("all nodes have both", SOON, || {
+        servers.iter().all(|server| shares(server).len() == 2)
+    });
     servers[0].redis.send(&["DEL", KEY]);
     wait_until("both shares are back", SOON, || shares(&servers[0]).len() == 2);
 }
@@ -206,7 +212,9 @@ fn a_reader_inside_a_writer_joins_it_and_keeps_others_out() {
 fn a_writer_inside_a_reader_is_refused() {
     let server = Server::start();
     let outcome = Waiters::on(&server).run(SHARED, "redlock-run -k job -- echo ran").finish();
-    outcome.stderr_contains("add --shared to this run, or remove it from the outer run").expect_status(78);
+    outcome
+        .stderr_contains("add --shared to this run, or remove it from the outer run")
+        .expect_status(78);
 }
 
 #[test]
@@ -214,8 +222,9 @@ fn a_writer_inside_a_reader_does_not_wait_for_it_when_the_environment_was_cleare
     let server = Server::start();
     let waiters = Waiters::on(&server);
     let _other = waiters.holding(SHARED);
-    let outcome =
-        waiters.run(SHARED, "env -u REDLOCK_RUN_HELD redlock-run -w 10s -k job -- echo ran").finish();
+    let outcome = waiters
+        .run(SHARED, "env -u REDLOCK_RUN_HELD redlock-run -w 10s -k job -- echo ran")
+        .finish();
     outcome.stderr_contains("which started this command").expect_status(78);
 }
 
@@ -237,7 +246,8 @@ fn stop_ends_all_readers_and_spares_those_that_come_later() {
     let (waiters, gate) = (Waiters::on(&server), Gate::new(&server));
     // While it ends, this job starts a reader of its own.
     let inner = "redlock-run -s -k job -- printf 'inner ' >>served";
-    let script = format!("trap \"{}; {inner}; exit 0\" TERM; echo $$; sleep 600 & wait", gate.wait());
+    let script =
+        format!("trap \"{}; {inner}; exit 0\" TERM; echo $$; sleep 600 & wait", gate.wait());
     let mut slow = waiters.run(&["-s", "--ttl", "6s", "--kill-after", "1m"], &script).spawn();
     slow.job();
     let mut quick = waiters.holding(BRIEFLY);
@@ -245,7 +255,11 @@ fn stop_ends_all_readers_and_spares_those_that_come_later() {
     quick.finish().any_output().expect_signal(SIGTERM);
     let mut later = waiters.wait("later", BRIEFLY, SLEEPS);
     assert!(stop.status().is_none());
-    waiters.run(&["-s", "-n"], ":").finish().stderr_contains("stop has asked to terminate").expect_status(75);
+    waiters
+        .run(&["-s", "-n"], ":")
+        .finish()
+        .stderr_contains("stop has asked to terminate")
+        .expect_status(75);
     gate.open();
     slow.finish().any_output().expect_status(0);
     stop.finish().any_output().expect_status(0);
@@ -261,8 +275,18 @@ fn a_reader_waits_while_the_value_is_full() {
     let value = server.redis.get(KEY).expect("a shared lock");
     let share = value.split(['"', ' ']).nth(4).expect("a share");
     let others = vec![format!("{}{}", "1".repeat(8), &share[8..]); 60_000 / share.len()].join(" ");
-    server.redis.send(&["SET", KEY, &value.replace(share, &format!("{share} {others}")), "PX", "600000"]);
-    waiters.run(&["-s", "-n"], ":").finish().stderr_contains("no room for another reader").expect_status(75);
+    server.redis.send(&[
+        "SET",
+        KEY,
+        &value.replace(share, &format!("{share} {others}")),
+        "PX",
+        "600000",
+    ]);
+    waiters
+        .run(&["-s", "-n"], ":")
+        .finish()
+        .stderr_contains("no room for another reader")
+        .expect_status(75);
     let _late = waiters.wait("late", SHARED, ":");
     let sent = || {
         let info: String = server.redis.query(&["INFO", "stats"]);
@@ -278,7 +302,8 @@ fn a_reader_waits_while_the_value_is_full() {
     end(reader);
 }
 
-/// The value has room for about 880 of these readers. Their renewals and the polls of the others must not overload Redis.
+/// The value has room for about 880 of these readers. Their renewals and the polls of the others
+/// must not overload Redis.
 #[test]
 fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
     if !slow_tests_are_wanted() {
@@ -287,11 +312,15 @@ fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
     crate::support::crowd();
     let (server, dir) = (Server::start_with(&["--maxclients", "4000"]), JobDir::new());
     let reader = "redlock-run -q -s -k job -c 'echo $$ >>started; exec sleep 600'; echo $? >>ended";
-    // Two cores cannot start the unoptimised program faster than this beside the renewals. Newcomers then fail to connect.
-    let script =
-        format!(": >started; : >ended; for n in $(seq 1200); do ({reader}) & sleep 0.03; done; echo; wait");
-    let mut readers =
-        Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    // Two cores cannot start the unoptimised program faster than this beside the renewals.
+    // Newcomers then fail to connect.
+    let script = format!(
+        ": >started; : >ended; for n in $(seq 1200); do ({reader}) & sleep 0.03; done; echo; wait"
+    );
+    let mut readers = Run::of("sh", ["-c", &script])
+        .env("REDLOCK_RUN_URL", server.url())
+        .in_dir(dir.path())
+        .spawn();
     let count = |file| dir.read(file).lines().count();
     wait_until("all have come", 9 * SOON, || !readers.stdout_so_far().is_empty());
     server.redis.send(&["CONFIG", "RESETSTAT"]);
@@ -305,7 +334,8 @@ fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
     assert!((800..1200).contains(&count("started")), "{}", count("started"));
 }
 
-/// One node refuses readers because a writer waits there, and one is down. The outer reader is not what keeps the run out.
+/// One node refuses readers because a writer waits there, and one is down. The outer reader is not
+/// what keeps the run out.
 #[test]
 fn a_nested_reader_does_not_blame_its_outer_reader_for_a_missing_majority() {
     let mut servers = [(); 3].map(|()| Server::start());
@@ -314,7 +344,9 @@ fn a_nested_reader_does_not_blame_its_outer_reader_for_a_missing_majority() {
     reader.job();
     let _writer = Run::on(&servers[0], ["-k", KEY, "true"]).spawn();
     wait_until("the writer waits", SOON, || servers[0].waiters() == 1);
-    let script = format!("echo $$; until [ -e go ]; do sleep 0.05; done; redlock-run -s -w 2s -k {KEY} true");
+    let script = format!(
+        "echo $$; until [ -e go ]; do sleep 0.05; done; redlock-run -s -w 2s -k {KEY} true"
+    );
     let outer = Run::without_url(["-s", "-k", KEY, "-c", &script]).env("REDLOCK_RUN_URL", urls);
     let mut outer = outer.in_dir(dir.path()).spawn();
     outer.job();

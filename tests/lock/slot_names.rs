@@ -1,4 +1,5 @@
-//! Slots by name: `KEY:slot:N`, `acquire --slots`, and nested runs that join the slot of their outer run.
+//! Slots by name: `KEY:slot:N`, `acquire --slots`, and nested runs that join the slot of their
+//! outer run.
 
 use nix::sys::signal::Signal::SIGTERM;
 
@@ -36,7 +37,8 @@ fn a_nested_run_joins_the_slot_of_its_outer_run_whatever_its_own_options_say() {
             "-s -k job",
             "-k other -- redlock-run -n -k job",
         ] {
-            let script = format!("env -u REDLOCK_RUN_SLOT redlock-run -n {inner} printenv REDLOCK_RUN_SLOT");
+            let script =
+                format!("env -u REDLOCK_RUN_SLOT redlock-run -n {inner} printenv REDLOCK_RUN_SLOT");
             let outer = sh(&servers[0], &["--slots", "2"], &script).env("REDLOCK_RUN_URL", &urls);
             outer.finish().stdout("2\n").expect_status(0);
         }
@@ -64,8 +66,9 @@ fn a_standby_that_is_refused_inside_a_further_slot_leaves_no_token_there() {
 fn the_number_in_a_token_is_only_a_hint() {
     let server = Server::start();
     let token = "aaaaaaaa-5107-8002-8aaa-ffffffffffff";
-    let value =
-        format!(r#"{{"token":"{token}","holder":"me@host","pid":1,"program":"redlock-run acquire"}}"#);
+    let value = format!(
+        r#"{{"token":"{token}","holder":"me@host","pid":1,"program":"redlock-run acquire"}}"#
+    );
     server.redis.send(&["SET", KEY, &value, "PX", "600000"]);
     sh(&server, &["-n"], "true").env("REDLOCK_RUN_HELD", token).finish().expect_status(0);
     run(&server, &format!("release --token {token} job")).expect_status(0);
@@ -75,11 +78,14 @@ fn the_number_in_a_token_is_only_a_hint() {
 #[test]
 fn status_and_stop_take_the_name_of_one_slot() {
     let server = Server::start();
-    let [mut first, mut second] = [(); 2].map(|()| holding(&server, &["--slots", "2", "--ttl", "6s"]));
+    let [mut first, mut second] =
+        [(); 2].map(|()| holding(&server, &["--slots", "2", "--ttl", "6s"]));
     let status = run(&server, "status job:slot:1").stdout_contains("job\theld ");
     status.check(!status.stdout_text().contains("slot:2"), "the first slot alone");
     status.expect_status(0);
-    run(&server, "status --slots 3 job:slot:2").stdout_contains("job:slot:2\theld ").expect_status(0);
+    run(&server, "status --slots 3 job:slot:2")
+        .stdout_contains("job:slot:2\theld ")
+        .expect_status(0);
     run(&server, "stop job:slot:1").any_output().expect_status(0);
     first.finish().any_output().expect_signal(SIGTERM);
     run(&server, "status job:slot:1").stdout_contains("job\tfree").expect_status(1);
@@ -90,9 +96,12 @@ fn status_and_stop_take_the_name_of_one_slot() {
 fn acquire_takes_any_free_slot_and_its_token_tells_which() {
     let server = Server::start();
     let tokens = [(); 3].map(|()| acquire(&server, "-n --slots 3 job"));
-    let mut slots = tokens.each_ref().map(|token| slot_under(&server, token).any_output().stdout_text());
+    let mut slots =
+        tokens.each_ref().map(|token| slot_under(&server, token).any_output().stdout_text());
     assert!(tokens.iter().all(|token| token.len() == 36 && &token[14..15] == "8"), "{tokens:?}");
-    run(&server, "acquire --ttl 1m -n --slots 3 job").stderr_contains("no lock was taken").expect_status(75);
+    run(&server, "acquire --ttl 1m -n --slots 3 job")
+        .stderr_contains("no lock was taken")
+        .expect_status(75);
     run(&server, "-n --slots 3 -k job true").any_output().expect_status(75);
     let mut waiter = Run::on(&server, "acquire --ttl 1m --slots 3 job".split(' ')).spawn();
     run(&server, &format!("release --token {} job", tokens[1])).expect_status(0);
@@ -111,7 +120,9 @@ fn acquire_and_release_of_a_named_slot_leave_the_other_slots_alone() {
     let server = Server::start();
     run(&server, "--slots 3 -k job true").expect_status(0);
     let held = || [KEY, "job:slot:2", "job:slot:3"].map(|key| server.redis.exists(key));
-    for (name, expected) in [("job:slot:1", [true, false, false]), ("job:slot:2", [false, true, false])] {
+    for (name, expected) in
+        [("job:slot:1", [true, false, false]), ("job:slot:2", [false, true, false])]
+    {
         let token = acquire(&server, &format!("-n {name}"));
         assert_eq!(held(), expected);
         slot_under(&server, &token).stdout(format!("{}\n", &name[9..])).expect_status(0);
@@ -151,7 +162,8 @@ fn acquire_inside_a_run_of_the_same_key_does_not_wait_for_ever() {
     let server = Server::start();
     for (outer, prefix) in [(&[][..], ""), (&["-s"], ""), (&[], "env -u REDLOCK_RUN_HELD ")] {
         let inside = |options| {
-            sh(&server, outer, &format!("{prefix}redlock-run acquire --ttl 1m {options} job")).finish()
+            sh(&server, outer, &format!("{prefix}redlock-run acquire --ttl 1m {options} job"))
+                .finish()
         };
         inside("").stderr_contains("would wait forever").expect_status(78);
         for options in ["-n", "-w 0.2"] {
@@ -164,7 +176,8 @@ fn acquire_inside_a_run_of_the_same_key_does_not_wait_for_ever() {
 fn acquire_inside_a_run_of_another_key_waits_for_its_own_earlier_lock() {
     let server = Server::start();
     let acquire = "redlock-run acquire --ttl 1s other";
-    let script = format!("REDLOCK_RUN_HELD=\"$REDLOCK_RUN_HELD $({acquire})\" {acquire} >/dev/null");
+    let script =
+        format!("REDLOCK_RUN_HELD=\"$REDLOCK_RUN_HELD $({acquire})\" {acquire} >/dev/null");
     sh(&server, &[], &script).finish().expect_status(0);
 }
 
@@ -177,8 +190,10 @@ fn further_slots_work_if_optional_keys_are_denied() {
         let server = Server::start();
         let user = format!("ACL SETUSER jobs on >S3cret +@all {keys}");
         server.redis.send(&user.split(' ').collect::<Vec<_>>());
-        let inner = "env -u REDLOCK_RUN_SLOT redlock-run -n --user jobs -k job printenv REDLOCK_RUN_SLOT";
-        let outer = sh(&server, &["--slots", "2", "--user", "jobs"], inner).env("REDLOCK_RUN_SLOT", "2");
+        let inner =
+            "env -u REDLOCK_RUN_SLOT redlock-run -n --user jobs -k job printenv REDLOCK_RUN_SLOT";
+        let outer =
+            sh(&server, &["--slots", "2", "--user", "jobs"], inner).env("REDLOCK_RUN_SLOT", "2");
         outer.env("REDLOCK_RUN_PASSWORD", "S3cret").finish().stdout("2\n").expect_status(0);
     }
 }

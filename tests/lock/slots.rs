@@ -9,8 +9,8 @@ use crate::support::jobs::{KEY, sh};
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Running, Server, trials, wait_until};
 
-/// Counts concurrent jobs: locks the first free file of `1` to `9`, and appends its number to `seen`. The kernel
-/// releases that lock even if the job is killed.
+/// Counts concurrent jobs: locks the first free file of `1` to `9`, and appends its number to
+/// `seen`. The kernel releases that lock even if the job is killed.
 const COUNTS_JOBS: &str = r#"
 for place in 1 2 3 4 5 6 7 8 9; do
     exec 9>"$place"
@@ -53,7 +53,8 @@ fn a_waiter_takes_whichever_slot_is_free_first() {
         let server = Server::start();
         let two_slots = ["--slots", "2"];
         let script = "echo $$; exec sleep 600";
-        let mut holders: Vec<Running> = (0..2).map(|_| sh(&server, &two_slots, script).spawn()).collect();
+        let mut holders: Vec<Running> =
+            (0..2).map(|_| sh(&server, &two_slots, script).spawn()).collect();
         for holder in &mut holders {
             holder.job();
         }
@@ -69,8 +70,7 @@ fn a_waiter_takes_whichever_slot_is_free_first() {
 #[test]
 fn a_nested_run_shares_the_outer_runs_slot() {
     let server = Server::start();
-    let inner =
-        "redlock-run -n --slots 3 --key job -- sh -c 'echo $REDLOCK_RUN_SLOT'; echo $REDLOCK_RUN_SLOT";
+    let inner = "redlock-run -n --slots 3 --key job -- sh -c 'echo $REDLOCK_RUN_SLOT'; echo $REDLOCK_RUN_SLOT";
     for _ in 0..5 {
         let outcome = sh(&server, &["--slots", "3"], inner).finish();
         let text = outcome.stdout_text();
@@ -85,10 +85,12 @@ fn a_nested_run_shares_the_outer_runs_slot() {
 fn status_with_slots_checks_every_slot() {
     let server = Server::start();
     let slots = ["--slots", "3"];
-    let mut run = sh(&server, &slots, "echo $$; exec sleep 600").env("REDLOCK_RUN_SLOT", "3").spawn();
+    let mut run =
+        sh(&server, &slots, "echo $$; exec sleep 600").env("REDLOCK_RUN_SLOT", "3").spawn();
     run.job();
-    let status =
-        |options: &[&str]| Run::on(&server, ["status", KEY].iter().chain(&slots).chain(options)).finish();
+    let status = |options: &[&str]| {
+        Run::on(&server, ["status", KEY].iter().chain(&slots).chain(options)).finish()
+    };
     status(&[]).stdout_contains("job\tfree").stdout_contains("job:slot:3\theld").expect_status(1);
     drop(run);
     sh(&server, &slots, "true").env("REDLOCK_RUN_SLOT", "2").finish().expect_status(0);

@@ -1,4 +1,5 @@
-//! A server that has missed a request does not outvote the majority, and a late request does not undo a release.
+//! A server that has missed a request does not outvote the majority, and a late request does not
+//! undo a release.
 
 use std::time::Duration;
 
@@ -34,7 +35,9 @@ impl Nodes {
     }
 
     fn until_all_have_the_lock(&self) {
-        wait_until("all nodes have the lock", SOON, || self.servers.iter().all(|it| it.redis.exists(KEY)));
+        wait_until("all nodes have the lock", SOON, || {
+            self.servers.iter().all(|it| it.redis.exists(KEY))
+        });
     }
 
     /// Starts a run with a sleeping job.
@@ -47,7 +50,8 @@ impl Nodes {
     }
 
     fn acquire(&self) -> String {
-        let token = self.run(&["acquire", "--ttl", "1h", KEY]).finish().stdout_text().trim().to_owned();
+        let token =
+            self.run(&["acquire", "--ttl", "1h", KEY]).finish().stdout_text().trim().to_owned();
         self.until_all_have_the_lock();
         token
     }
@@ -64,8 +68,13 @@ impl Nodes {
         self.servers[node].redis.send(&["SET", KEY, value, "PX", "600000"]);
     }
 
-    /// Starts a subcommand, lets it read the only node, calls `meanwhile`, and only then lets it have the reply.
-    fn after_its_first_read<T>(&self, args: &[&str], meanwhile: impl FnOnce() -> T) -> (Running, T) {
+    /// Starts a subcommand, lets it read the only node, calls `meanwhile`, and only then lets it
+    /// have the reply.
+    fn after_its_first_read<T>(
+        &self,
+        args: &[&str],
+        meanwhile: impl FnOnce() -> T,
+    ) -> (Running, T) {
         let reads = || self.servers[0].redis.calls("eval");
         let before = reads();
         self.proxies[0].set(Mode::HoldReplies);
@@ -104,7 +113,16 @@ fn a_nested_run_takes_a_lock_although_one_server_has_missed_the_release_of_its_o
     let (token, old) = (nodes.acquire(), nodes.value(2));
     nodes.release(&token);
     nodes.store(2, &old);
-    let run = nodes.run(&["-k", KEY, "-w", "5s", "--", "sh", "-c", "test -n \"$REDLOCK_RUN_FENCING_TOKEN\""]);
+    let run = nodes.run(&[
+        "-k",
+        KEY,
+        "-w",
+        "5s",
+        "--",
+        "sh",
+        "-c",
+        "test -n \"$REDLOCK_RUN_FENCING_TOKEN\"",
+    ]);
     run.env("REDLOCK_RUN_HELD", &token).finish().expect_status(0);
     wait_until("it has left nothing on that server", SOON, || nodes.value(2) == old);
 }
@@ -152,18 +170,23 @@ fn a_holder_cannot_outrun_release_force_by_restoring_one_server_after_the_other(
     nodes.proxies[2].set(Mode::DelayRequests(Duration::from_millis(2400)));
     let deletions = || nodes.servers[2].redis.calls("del");
     let before = deletions();
-    let mut force = nodes.through_proxies(&["release", "--command-timeout", "9s", "--force", KEY]).spawn();
+    let mut force =
+        nodes.through_proxies(&["release", "--command-timeout", "9s", "--force", KEY]).spawn();
     wait_until("the last deletion has arrived", SOON, || deletions() > before);
     nodes.proxies.iter().for_each(|proxy| proxy.set(Mode::Pass));
     force.finish().stderr_contains("is released").expect_status(0);
-    assert!((0..3).filter(|node| !nodes.value(*node).is_empty()).count() < 2, "a majority has the lock");
+    assert!(
+        (0..3).filter(|node| !nodes.value(*node).is_empty()).count() < 2,
+        "a majority has the lock"
+    );
     holder.finish().any_output().expect_status(79);
 }
 
 #[test]
 fn a_lock_that_is_kept_alive_is_restored_only_after_a_release_would_be_over() {
     let nodes = Nodes::start(3);
-    let acquire = nodes.run(&["acquire", "--keep-alive", "--ttl", "1m", KEY]).env("REDLOCK_RUN_TTL", "5s");
+    let acquire =
+        nodes.run(&["acquire", "--keep-alive", "--ttl", "1m", KEY]).env("REDLOCK_RUN_TTL", "5s");
     let mut acquire = acquire.spawn();
     let token = acquire.finish().stdout_text().trim().to_owned();
     nodes.until_all_have_the_lock();
@@ -217,7 +240,12 @@ fn two_different_pauses_are_no_tie() {
         (0..3).all(|it| nodes.value(it).contains("second"))
     });
     make_a_tie(&nodes, &first);
-    nodes.through_proxies(&["status", KEY]).finish().any_output().stdout_contains("held").expect_status(0);
+    nodes
+        .through_proxies(&["status", KEY])
+        .finish()
+        .any_output()
+        .stdout_contains("held")
+        .expect_status(0);
     pause(nodes.through_proxies(&["pause", "--for", "3h", KEY]));
 }
 
@@ -228,7 +256,10 @@ fn a_tie_at_one_lock_does_not_keep_release_and_resume_from_the_others() {
     let old = nodes.value(2);
     nodes.release(&old_token);
     wait_until("all nodes are free", SOON, || (0..3).all(|node| nodes.value(node).is_empty()));
-    let token = nodes.run(&["acquire", "--ttl", "1h", "--wait", "10s", KEY, "other"]).finish().stdout_text();
+    let token = nodes
+        .run(&["acquire", "--ttl", "1h", "--wait", "10s", KEY, "other"])
+        .finish()
+        .stdout_text();
     nodes.run(&["pause", "--for", "1h", "paused"]).finish().any_output().expect_status(0);
     make_a_tie(&nodes, &old);
     nodes
@@ -242,7 +273,8 @@ fn a_tie_at_one_lock_does_not_keep_release_and_resume_from_the_others() {
     let resumed = nodes.through_proxies(&["resume", KEY, "paused"]).finish();
     resumed.stderr_contains("resumed job 'paused'").expect_status(69);
     assert!(is_free("paused"));
-    let released = nodes.through_proxies(&["release", "--token", token.trim(), KEY, "other"]).finish();
+    let released =
+        nodes.through_proxies(&["release", "--token", token.trim(), KEY, "other"]).finish();
     released.expect_status(0);
     assert!(is_free("other") && nodes.value(1).is_empty());
 }
@@ -266,7 +298,11 @@ fn the_words_of_a_shared_or_paused_lock_give_nobody_a_right_to_it() {
     };
     let reader = nodes.hold(&["--shared"], "");
     refuses(READERS);
-    nodes.run(&["release", "--token", READERS, KEY]).finish().stderr_contains("not held").expect_status(79);
+    nodes
+        .run(&["release", "--token", READERS, KEY])
+        .finish()
+        .stderr_contains("not held")
+        .expect_status(79);
     super::waiters::end(reader);
     nodes.run(&["pause", KEY]).finish().any_output().expect_status(0);
     refuses(nodes.value(0).split('"').nth(3).expect("the token of the pause"));
@@ -276,7 +312,8 @@ fn the_words_of_a_shared_or_paused_lock_give_nobody_a_right_to_it() {
 fn a_nested_reader_with_a_long_name_does_not_overfill_the_value() {
     let nodes = Nodes::start(1);
     let outer = "11111111-1111-4111-8111-111111111111";
-    let start = format!(r#"{{"token":"{READERS} {outer}:{}:me,1,"#, millis(&nodes.servers[0]) + 600_000);
+    let start =
+        format!(r#"{{"token":"{READERS} {outer}:{}:me,1,"#, millis(&nodes.servers[0]) + 600_000);
     let end = r#"","shared":true,"holder":"several runs","program":"--shared"}"#;
     let value = format!("{start}{}{end}", "x".repeat(64_990 - start.len() - end.len()));
     nodes.store(0, &value);
@@ -294,7 +331,12 @@ fn the_entry_of_a_dead_pause_does_not_hide_that_of_a_live_one() {
     let nodes = Nodes::start(1);
     let (redis, now) = (&nodes.servers[0].redis, millis(&nodes.servers[0]));
     for (expiry, status) in [(now - 1000, 0), (now + 9000, 75)] {
-        redis.send(&["ZADD", "job:intent", "0", &format!(r#"{:020} {expiry} - {{"pause":true}}"#, 0)]);
+        redis.send(&[
+            "ZADD",
+            "job:intent",
+            "0",
+            &format!(r#"{:020} {expiry} - {{"pause":true}}"#, 0),
+        ]);
         redis.send(&["PEXPIRE", "job:intent", "10000"]);
         nodes.run(&["-nq", "-k", KEY, "true"]).finish().expect_status(status);
     }
@@ -319,9 +361,12 @@ fn a_release_that_arrives_twice_is_not_taken_for_a_lost_lock() {
     let gate = Gate::new(&nodes.servers[0]);
     nodes.proxies[0].set(Mode::HoldReplies);
     let job = format!("echo $$; {}", gate.wait());
-    let mut run = nodes.through_proxies(&["-k", KEY, "--ttl", "6s", "--", "sh", "-c", &job]).spawn();
+    let mut run =
+        nodes.through_proxies(&["-k", KEY, "--ttl", "6s", "--", "sh", "-c", &job]).spawn();
     run.job();
-    wait_until("it has given up its first connection", SOON, || nodes.proxies[0].seen().connections > 1);
+    wait_until("it has given up its first connection", SOON, || {
+        nodes.proxies[0].seen().connections > 1
+    });
     nodes.proxies[0].set(Mode::Pass);
     let renewals = || nodes.servers[0].redis.calls("pexpire");
     let before = renewals();

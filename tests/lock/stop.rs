@@ -13,7 +13,8 @@ fn stop(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, [&["stop"], args].concat()).finish()
 }
 
-/// Waits until the holder has enabled client tracking, so that Redis notifies it when its lock changes.
+/// Waits until the holder has enabled client tracking, so that Redis notifies it when its lock
+/// changes.
 fn wait_for_tracking(server: &Server) {
     wait_until("client tracking is enabled", SOON, || {
         server.redis.query::<String>(&["INFO", "clients"]).contains("tracking_clients:1")
@@ -45,7 +46,8 @@ fn the_job_gets_term_at_once_and_both_stop_and_the_run_report_it() {
 fn the_job_gets_its_configured_signal_exactly_once() {
     let server = Server::start();
     let logs_signals = "trap 'echo int' INT; echo $$; while [ ! -e done ]; do sleep 0.02; done";
-    let mut run = sh(&server, &["--signal", "INT", "--ttl", "3s"], logs_signals).in_dir(server.dir()).spawn();
+    let mut run =
+        sh(&server, &["--signal", "INT", "--ttl", "3s"], logs_signals).in_dir(server.dir()).spawn();
     run.job();
     stop(&server, &["-w", "4s", KEY]).stderr_contains("it still runs after ").expect_status(75);
     std::fs::write(server.dir().join("done"), "").expect("a file");
@@ -58,7 +60,8 @@ fn the_job_gets_its_configured_signal_exactly_once() {
 #[test]
 fn the_lock_stays_until_all_of_the_jobs_group_has_ended() {
     let server = Server::start();
-    let script = "(trap '' TERM; touch there; sleep 1.5; touch late) & trap 'exit 0' TERM; echo $$; wait";
+    let script =
+        "(trap '' TERM; touch there; sleep 1.5; touch late) & trap 'exit 0' TERM; echo $$; wait";
     let mut run = sh(&server, &["--ttl", "3s"], script).in_dir(server.dir()).spawn();
     run.job();
     wait_until("the subshell has started", SOON, || server.dir().join("there").exists());
@@ -88,9 +91,11 @@ fn a_job_suspended_by_sigstop_is_ended_too() {
 #[test]
 fn nested_runs_do_not_duplicate_the_signal() {
     let server = Server::start();
-    let logs_signals =
-        "trap 'echo term >>terms' TERM; echo $$; while [ ! -e terms ]; do sleep 0.02; done; sleep 0.3";
-    let inner = format!("redlock-run --key {KEY} --ttl 3s -- sh -c \"{}\"", logs_signals.replace('$', "\\$"));
+    let logs_signals = "trap 'echo term >>terms' TERM; echo $$; while [ ! -e terms ]; do sleep 0.02; done; sleep 0.3";
+    let inner = format!(
+        "redlock-run --key {KEY} --ttl 3s -- sh -c \"{}\"",
+        logs_signals.replace('$', "\\$")
+    );
     let script = format!("trap 'echo outer >>outer' TERM; {inner}");
     let mut run = sh(&server, &["--ttl", "3s"], &script).in_dir(server.dir()).spawn();
     run.job();
@@ -134,8 +139,9 @@ fn a_refused_request_is_not_reported_as_sent() {
     let server = Server::start();
     let _run = holding(&server, &[]);
     server.redis.send(&["ACL", "SETUSER", "viewer", "on", ">secret", "~*", "+@all", "-set"]);
-    let outcome =
-        Run::on(&server, ["stop", "--user", "viewer", KEY]).env("REDLOCK_RUN_PASSWORD", "secret").finish();
+    let outcome = Run::on(&server, ["stop", "--user", "viewer", KEY])
+        .env("REDLOCK_RUN_PASSWORD", "secret")
+        .finish();
     outcome.check(!outcome.stderr_text().contains("asked"), "no claim that the job was asked");
     outcome.any_output().expect_status(77);
 }
@@ -167,7 +173,9 @@ fn stop_can_be_interrupted_and_reports_a_killed_holder() {
     stopper.signal(SIGINT);
     stopper.finish().stderr_contains("to terminate\n").expect_signal(SIGINT);
     let mut stopper = Run::on(&server, ["stop", KEY]).spawn();
-    wait_until("the second request is sent", SOON, || stopper.stderr_so_far().contains("to terminate"));
+    wait_until("the second request is sent", SOON, || {
+        stopper.stderr_so_far().contains("to terminate")
+    });
     run.signal(SIGKILL);
     stopper.finish().stderr_contains(": redlock-run was killed\n").expect_status(0);
     run.finish().any_output().expect_signal(SIGKILL);

@@ -48,7 +48,9 @@ fn force_kills_every_process_and_the_lock_lasts_until_then() {
         assert!(began.elapsed() >= Duration::from_millis(2500));
         stopper.finish().stderr_contains("it ended after").expect_status(0);
         run.finish().stderr_contains("stop --force job").any_output().expect_status(0);
-        assert!(server.redis.get("job:last").is_some_and(|record| record.contains(r#""cause":"stop""#)));
+        assert!(
+            server.redis.get("job:last").is_some_and(|record| record.contains(r#""cause":"stop""#))
+        );
     }
 }
 
@@ -60,7 +62,10 @@ fn a_plain_stop_names_force_after_ten_seconds_and_force_then_ends_both() {
     let mut plain = stopping(&server, &[KEY]);
     plain.wait_for_stderr("redlock-run stop --force job\n");
     assert!(plain.started().elapsed() >= Duration::from_secs(10));
-    stop(&server, &["--force", KEY]).finish().stderr_contains(": died of SIGKILL\n").expect_status(0);
+    stop(&server, &["--force", KEY])
+        .finish()
+        .stderr_contains(": died of SIGKILL\n")
+        .expect_status(0);
     plain.finish().stderr_contains(": died of SIGKILL\n").expect_status(0);
     run.finish().any_output().expect_signal(SIGKILL);
     sh(&server, &options, IGNORES_TERM).finish().expect_status(0);
@@ -71,7 +76,8 @@ fn a_later_plain_stop_does_not_take_the_force_back() {
     let server = Server::start();
     let run = holding(&server, &[]);
     run.signal(SIGSTOP);
-    for args in [&["--force", "-w", "0", KEY][..], &["-w", "0", KEY], &["--force", "-w", "0", KEY]] {
+    for args in [&["--force", "-w", "0", KEY][..], &["-w", "0", KEY], &["--force", "-w", "0", KEY]]
+    {
         stop(&server, args).finish().any_output().expect_status(75);
         assert!(value(&server).ends_with(r#"Z","stop":true,"force":true}"#), "{}", value(&server));
     }
@@ -93,8 +99,10 @@ fn the_guard_closes_the_tick_of_a_run_that_was_asked_to_stop() {
     for is_asked in [true, false] {
         let server = Server::start();
         let options = ["--once-per", "1h", "--kill-after", "0"];
-        let line =
-            || sh(&server, &options, "mkdir once 2>&- && exec sleep 600; echo again").in_dir(server.dir());
+        let line = || {
+            sh(&server, &options, "mkdir once 2>&- && exec sleep 600; echo again")
+                .in_dir(server.dir())
+        };
         let run = line().spawn();
         wait_until("its start is recorded", SOON, || server.redis.exists("job:runs"));
         // So the wrapper never hears of the request.
@@ -118,7 +126,8 @@ fn a_run_that_was_asked_to_stop_closes_its_tick_however_it_ends() {
     ];
     for (hears_it, end) in ends {
         let server = Server::start();
-        let options = ["--once-per", "1h", "--kill-after", "0", "--ttl", if hears_it { "2s" } else { "1m" }];
+        let options =
+            ["--once-per", "1h", "--kill-after", "0", "--ttl", if hears_it { "2s" } else { "1m" }];
         let mut run = sh(&server, &options, if hears_it { IGNORES_TERM } else { SLEEPS }).spawn();
         run.job();
         stop(&server, &["-w", "0", KEY]).finish().any_output().expect_status(75);
@@ -179,7 +188,8 @@ fn where_nothing_is_recorded_the_lock_was_given_up() {
 fn all_slots_ends_the_job_in_each_slot_at_once() {
     let server = Server::start();
     let (gate, options) = (Gate::new(&server), ["--slots", "30", "--ttl", "2s"]);
-    let script = format!("trap \"echo asked; {}; exit 0\" TERM; echo $$; sleep 600 & wait", gate.wait());
+    let script =
+        format!("trap \"echo asked; {}; exit 0\" TERM; echo $$; sleep 600 & wait", gate.wait());
     let mut runs = [(); 3].map(|()| sh(&server, &options, &script).spawn());
     for run in &mut runs {
         run.job();
@@ -204,12 +214,16 @@ fn all_slots_ends_the_job_in_each_slot_at_once() {
 fn all_slots_succeeds_only_if_every_job_has_ended() {
     let server = Server::start();
     let options = ["--slots", "2", "--ttl", "2s", "--kill-after", "0"];
-    let (mut obeys, mut stays) = (holding(&server, &options), sh(&server, &options, IGNORES_TERM).spawn());
+    let (mut obeys, mut stays) =
+        (holding(&server, &options), sh(&server, &options, IGNORES_TERM).spawn());
     stays.job();
     let outcome = stop(&server, &["--all-slots", "-w", "2s", "job:slot:2"]).finish();
     outcome.stderr_contains("it ended").stderr_contains("it still runs").expect_status(75);
     obeys.finish().any_output().expect_signal(SIGTERM);
-    stop(&server, &["--all-slots", "--force", KEY]).finish().stderr_contains("SIGKILL").expect_status(0);
+    stop(&server, &["--all-slots", "--force", KEY])
+        .finish()
+        .stderr_contains("SIGKILL")
+        .expect_status(0);
 }
 
 #[test]
@@ -274,8 +288,10 @@ fn under_the_token_of_acquire_a_stop_that_did_not_wait_spares_later_runs() {
 #[test]
 fn under_the_token_of_acquire_a_nested_run_leaves_the_signal_to_its_outer_run() {
     let server = Server::start();
-    let script =
-        format!("trap : TERM; redlock-run -k job --ttl 1s -c \"{}\"", IGNORES_TERM.replace('$', "\\$"));
+    let script = format!(
+        "trap : TERM; redlock-run -k job --ttl 1s -c \"{}\"",
+        IGNORES_TERM.replace('$', "\\$")
+    );
     let run = under_acquire(&server)(&script);
     stop(&server, &["-w", "1500ms", KEY]).finish().any_output().expect_status(75);
     assert_eq!(run.stderr_so_far().matches("as requested").count(), 1, "{}", run.stderr_so_far());
@@ -304,7 +320,10 @@ fn stop_waits_for_the_nested_runs_that_outlive_their_outer_run() {
     stop(&server, &["-w", "2s", KEY]).finish().stderr_contains("it still runs").expect_status(75);
     outer.finish().any_output().expect_signal(SIGTERM);
     // The record of the outer run is older than this request.
-    stop(&server, &["--force", KEY]).finish().stderr_contains("the lock was released").expect_status(0);
+    stop(&server, &["--force", KEY])
+        .finish()
+        .stderr_contains("the lock was released")
+        .expect_status(0);
     assert!(!server.redis.exists(KEY));
 }
 
@@ -314,5 +333,8 @@ fn a_reader_with_a_long_lease_hears_it_within_five_seconds() {
     let _run = holding(&server, &["--shared", "--ttl", "10m"]);
     let first = value(&server);
     wait_until("its first renewal", SOON, || value(&server) != first);
-    stop(&server, &["-w", "7s", KEY]).finish().stderr_contains("their shares are gone").expect_status(0);
+    stop(&server, &["-w", "7s", KEY])
+        .finish()
+        .stderr_contains("their shares are gone")
+        .expect_status(0);
 }

@@ -1,5 +1,5 @@
-//! The program reads what every released version stores in Redis. `scripts/stored` generates the fixtures from the
-//! released programs.
+//! The program reads what every released version stores in Redis. `scripts/stored` generates the
+//! fixtures from the released programs.
 
 use serde_json::Value;
 
@@ -21,7 +21,8 @@ const RELEASES: [&str; 6] = [
 fn stored(name: &str) -> Vec<(&'static str, &'static str)> {
     let lines = RELEASES.iter().flat_map(|release| release.lines());
     let cases = lines.map(|line| line.splitn(3, '\t').collect::<Vec<_>>());
-    let found: Vec<_> = cases.filter(|case| case[0] == name).map(|case| (case[1], case[2])).collect();
+    let found: Vec<_> =
+        cases.filter(|case| case[0] == name).map(|case| (case[1], case[2])).collect();
     assert!(!found.is_empty(), "{name}");
     found
 }
@@ -37,7 +38,8 @@ fn run_verb(server: &Server, args: &[&str]) -> Outcome {
 }
 
 fn status_json(server: &Server, key: &str) -> Value {
-    serde_json::from_str(&run_verb(server, &["status", "--json", key]).stdout_text()).expect("an object")
+    serde_json::from_str(&run_verb(server, &["status", "--json", key]).stdout_text())
+        .expect("an object")
 }
 
 #[test]
@@ -62,7 +64,9 @@ fn a_lock_of_an_older_version_can_be_shown_waited_for_and_released() {
         }
         waiter.finish().stdout("mine\n").expect_status(0);
 
-        run_verb(&server_with_lock(value), &["release", "--force", KEY]).any_output().expect_status(0);
+        run_verb(&server_with_lock(value), &["release", "--force", KEY])
+            .any_output()
+            .expect_status(0);
     }
 }
 
@@ -84,14 +88,18 @@ fn a_slot_held_by_an_older_version_counts_as_held() {
 fn a_wake_up_from_an_older_version_wakes_a_waiter() {
     let release = "redis.call('DEL', KEYS[1]) redis.call('RPUSH', KEYS[2], ARGV[1]) redis.call('PEXPIRE', KEYS[2], 1000)";
     for (key, value) in stored("wake") {
-        stalls::assert_once_within(&format!("the wake-up with {key} {value}"), WOKEN_WITHIN, || {
-            let server = server_with_lock(stored("held")[0].1);
-            let mut waiter = sh(&server, &["-q"], "true").spawn();
-            let began = await_new_wait(std::slice::from_ref(&server));
-            server.redis.send(&["EVAL", release, "2", KEY, key, value]);
-            waiter.finish().expect_status(0);
-            began
-        });
+        stalls::assert_once_within(
+            &format!("the wake-up with {key} {value}"),
+            WOKEN_WITHIN,
+            || {
+                let server = server_with_lock(stored("held")[0].1);
+                let mut waiter = sh(&server, &["-q"], "true").spawn();
+                let began = await_new_wait(std::slice::from_ref(&server));
+                server.redis.send(&["EVAL", release, "2", KEY, key, value]);
+                waiter.finish().expect_status(0);
+                began
+            },
+        );
     }
 }
 
@@ -137,8 +145,8 @@ fn a_run_record_of_an_older_version_is_shown_and_then_replaced() {
     }
 }
 
-/// The record contains a hash of the command. If the hash function changed, the same command would look like a
-/// different one.
+/// The record contains a hash of the command. If the hash function changed, the same command would
+/// look like a different one.
 #[test]
 fn a_tick_completed_by_an_older_version_is_not_run_again() {
     for (key, value) in stored("tick") {

@@ -1,4 +1,5 @@
-//! A run is recorded from its start, and with the cause of its end, so that monitoring sees what did not finish.
+//! A run is recorded from its start, and with the cause of its end, so that monitoring sees what
+//! did not finish.
 
 use std::time::Duration;
 
@@ -52,9 +53,14 @@ fn a_run_whose_host_dies_is_a_failure_until_a_later_run_has_ended() {
     wait_until("the lock has expired", SOON, || !server.redis.exists(KEY));
     status(&server, &["--failed"]).stdout_contains("job: last run no end, began ").expect_status(1);
     status(&server, &[KEY]).stdout_contains("job\tfree\tno end, began ").expect_status(1);
-    status(&server, &["--metrics"]).stdout_contains("redlock_run_failed{lock=\"job\"} 1\n").expect_status(0);
+    status(&server, &["--metrics"])
+        .stdout_contains("redlock_run_failed{lock=\"job\"} 1\n")
+        .expect_status(0);
     let shown = json(&server);
-    assert!(shown["last_run"]["result"] == "ok" && shown["unfinished"]["pid"] == run.pid(), "{shown}");
+    assert!(
+        shown["last_run"]["result"] == "ok" && shown["unfinished"]["pid"] == run.pid(),
+        "{shown}"
+    );
 
     let mut next = begun(&server, sh(&server, &[], &format!("trap 'exit 0' TERM; {IDLES}")));
     status(&server, &["--failed"])
@@ -69,7 +75,10 @@ fn a_run_whose_host_dies_is_a_failure_until_a_later_run_has_ended() {
     assert_eq!(results(&server, &["--failed"]), ["no end"]);
     let line = status(&server, &["--history", "--failed", "--json"]).stdout_text();
     let line: Value = serde_json::from_str(&line).expect("one object");
-    assert!(line["unfinished"] == true && line["result"] == "lost" && line["ended_at"].is_null(), "{line}");
+    assert!(
+        line["unfinished"] == true && line["result"] == "lost" && line["ended_at"].is_null(),
+        "{line}"
+    );
 }
 
 /// Prints its pid and waits in such a way that a trap runs at once.
@@ -82,7 +91,9 @@ fn a_lock_whose_only_run_has_no_end_is_listed() {
     host_dies(&server, &[]);
     server.redis.send(&["DEL", "job:fence"]);
     status(&server, &["--failed"]).stdout_contains("job: last run no end").expect_status(1);
-    status(&server, &["--max-age", "1h"]).stdout_contains("job: no success is known").expect_status(1);
+    status(&server, &["--max-age", "1h"])
+        .stdout_contains("job: no success is known")
+        .expect_status(1);
 }
 
 #[test]
@@ -121,14 +132,21 @@ fn the_cause_of_an_end_decides_what_monitoring_says() {
         }
         let _ = run.finish();
         assert_eq!(results(&server, &[]), [shown]);
-        assert_eq!(results(&server, &["--failed"]).len(), usize::from(is_failure), "{cause} {options:?}");
+        assert_eq!(
+            results(&server, &["--failed"]).len(),
+            usize::from(is_failure),
+            "{cause} {options:?}"
+        );
         status(&server, &["--failed"]).any_output().expect_status(is_failure.into());
         status(&server, &["--max-age", "1h"]).any_output().expect_status((!is_success).into());
         let gauge = format!("redlock_run_failed{{lock=\"job\"}} {}\n", u8::from(is_failure));
         status(&server, &["--metrics"]).stdout_contains(&gauge).expect_status(0);
         let lock = json(&server);
         let result = if code == 0 && cause != "time-limit" { "ok" } else { "failed" };
-        assert!(lock["last_run"]["cause"] == cause && lock["last_run"]["result"] == result, "{lock}");
+        assert!(
+            lock["last_run"]["cause"] == cause && lock["last_run"]["result"] == result,
+            "{lock}"
+        );
         // The next record passes the last success on.
         sh(&server, &[], "exit 1").finish().expect_status(1);
         assert_eq!(json(&server)["last_success_at"].is_string(), is_success, "{cause} {options:?}");
@@ -142,7 +160,10 @@ fn the_end_replaces_the_start_also_when_the_guard_records_it() {
     run.signal(nix::sys::signal::Signal::SIGKILL);
     let _ = run.finish();
     wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
-    assert_eq!((starts(&server), results(&server, &[])), (0, vec!["redlock-run was killed".to_owned()]));
+    assert_eq!(
+        (starts(&server), results(&server, &[])),
+        (0, vec!["redlock-run was killed".to_owned()])
+    );
 }
 
 #[test]
@@ -153,7 +174,8 @@ fn no_start_is_recorded_without_the_lock_without_a_trace_or_by_a_nested_run() {
     stays("nothing is recorded", length, || starts(&server) == 0);
     untraced.lose_host();
     server.redis.send(&["DEL", KEY]);
-    let outer = begun(&server, sh(&server, &[], "redlock-run --key job sh -c 'echo $$; sleep 600'"));
+    let outer =
+        begun(&server, sh(&server, &[], "redlock-run --key job sh -c 'echo $$; sleep 600'"));
     stays("only the outer run is recorded", length, || starts(&server) == 1);
     outer.lose_host();
     server.redis.send(&["DEL", KEY, "job:runs"]);
@@ -178,7 +200,8 @@ fn no_start_is_recorded_without_the_lock_without_a_trace_or_by_a_nested_run() {
 fn a_run_that_cannot_reach_redis_for_its_release_has_no_end() {
     let server = Server::start();
     let (proxy, gate) = (Proxy::on_socket(&server), Gate::new(&server));
-    let run = sh(&server, &[], &format!("echo $$; {}", gate.wait())).env("REDLOCK_RUN_URL", proxy.url());
+    let run =
+        sh(&server, &[], &format!("echo $$; {}", gate.wait())).env("REDLOCK_RUN_URL", proxy.url());
     let mut run = begun(&server, run);
     proxy.set(Mode::Reset);
     gate.open();
@@ -197,8 +220,9 @@ fn a_start_that_redis_cannot_take_is_sent_again() {
     wait_until("the lock is taken", SOON, || server.redis.exists(KEY));
     proxy.refuse("EVAL", "LOADING Redis is loading the dataset in memory");
     proxy.set(Mode::Pass);
-    let tries =
-        || String::from_utf8_lossy(&proxy.seen().requests).matches(r#""begun":true,"holder""#).count();
+    let tries = || {
+        String::from_utf8_lossy(&proxy.seen().requests).matches(r#""begun":true,"holder""#).count()
+    };
     wait_until("the start was refused twice", SOON, || tries() > 2);
     assert_eq!(starts(&server), 0);
     proxy.refuse("NO-COMMAND", "");
@@ -210,8 +234,11 @@ fn a_hung_node_delays_neither_the_start_nor_a_renewal_nor_the_end() {
     let nodes = [(); 3].map(|()| Server::start());
     let (urls, gate) = (nodes.each_ref().map(Server::url).join(" "), Gate::new(&nodes[0]));
     nodes[2].pause();
-    let run =
-        sh(&nodes[0], &["--ttl", "2s", "--command-timeout", "30s"], &format!("echo $$; {}", gate.wait()));
+    let run = sh(
+        &nodes[0],
+        &["--ttl", "2s", "--command-timeout", "30s"],
+        &format!("echo $$; {}", gate.wait()),
+    );
     let mut run = begun(&nodes[0], run.env("REDLOCK_RUN_URL", urls));
     stays("the lock is held", Duration::from_millis(2500), || nodes[0].redis.exists(KEY));
     gate.open();
@@ -225,7 +252,8 @@ fn on_several_nodes_an_end_on_any_node_wins() {
     let urls = nodes.each_ref().map(Server::url).join(" ");
     let run = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", &urls);
     let gate = Gate::new(&nodes[0]);
-    let mut job = begun(&nodes[0], run(&["--key", KEY, "sh", "-c", &format!("echo $$; {}", gate.wait())]));
+    let mut job =
+        begun(&nodes[0], run(&["--key", KEY, "sh", "-c", &format!("echo $$; {}", gate.wait())]));
     let start = nodes[0].redis.get("job:runs").expect("the start");
     gate.open();
     job.finish().any_output().expect_status(0);
@@ -272,7 +300,10 @@ fn the_history_says_when_runs_were_left_out_and_keeps_an_old_failure() {
         sh(&server, &note, "true").finish().expect_status(0);
     }
     let outcome = status(&server, &["--history", "--failed"]).stdout_contains("no end");
-    outcome.stdout_contains("exit 3").stderr_contains("older runs of 'job' were left out").expect_status(0);
+    outcome
+        .stdout_contains("exit 3")
+        .stderr_contains("older runs of 'job' were left out")
+        .expect_status(0);
 }
 
 /// 4edfb1e writes only `KEY:last`, without the time of the last success.
@@ -280,10 +311,13 @@ fn the_history_says_when_runs_were_left_out_and_keeps_an_old_failure() {
 fn a_success_is_still_known_after_a_failure_of_an_older_release() {
     let server = Server::start();
     sh(&server, &[], "true").finish().expect_status(0);
-    let last: Value = serde_json::from_str(&server.redis.get("job:last").expect("a record")).expect("JSON");
+    let last: Value =
+        serde_json::from_str(&server.redis.get("job:last").expect("a record")).expect("JSON");
     let later = |member: &str| last[member].as_u64().expect("a number") + 1;
     let (fencing, ended) = (later("fencing"), later("ended"));
-    let old = format!(r#"{{"fencing":{fencing},"ended":{ended},"status":9,"holder":"root@old","pid":7}}"#);
+    let old = format!(
+        r#"{{"fencing":{fencing},"ended":{ended},"status":9,"holder":"root@old","pid":7}}"#
+    );
     server.redis.send(&["SET", "job:last", &old]);
     status(&server, &["--max-age", "1h", KEY]).expect_status(0);
 }
@@ -318,7 +352,8 @@ fn a_first_run_that_outlasts_max_age_is_reported() {
 fn a_node_that_gets_the_lock_back_gets_the_start_of_its_run_too() {
     let nodes = [(); 3].map(|()| Server::start());
     let urls = nodes.each_ref().map(Server::url).join(" ");
-    let _run = begun(&nodes[0], sh(&nodes[0], &["--ttl", "3s"], SLEEPS).env("REDLOCK_RUN_URL", urls));
+    let _run =
+        begun(&nodes[0], sh(&nodes[0], &["--ttl", "3s"], SLEEPS).env("REDLOCK_RUN_URL", urls));
     for node in &nodes {
         wait_until("all nodes have the start", SOON, || nodes.iter().all(|node| starts(node) == 1));
         node.redis.send(&["FLUSHALL"]);

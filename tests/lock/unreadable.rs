@@ -1,4 +1,5 @@
-//! One lock that cannot be read, or one server that hangs, does not spoil a subcommand for many locks.
+//! One lock that cannot be read, or one server that hangs, does not spoil a subcommand for many
+//! locks.
 
 use std::time::Duration;
 
@@ -16,15 +17,17 @@ impl ThreeServers {
     }
 
     fn command(&self, line: &str) -> Run {
-        Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", self.0.each_ref().map(Server::url).join(" "))
+        Run::without_url(line.split(' '))
+            .env("REDLOCK_RUN_URL", self.0.each_ref().map(Server::url).join(" "))
     }
 
     /// Starts a job in this slot of the lock `big`, which has 20.
     fn job_in_slot(&self, slot: u32) -> Running {
         let args = ["--slots", "20", "--key", "big", "-c", SLEEPS];
         let urls = self.0.each_ref().map(Server::url).join(" ");
-        let run =
-            Run::without_url(args).env("REDLOCK_RUN_URL", urls).env("REDLOCK_RUN_SLOT", slot.to_string());
+        let run = Run::without_url(args)
+            .env("REDLOCK_RUN_URL", urls)
+            .env("REDLOCK_RUN_SLOT", slot.to_string());
         let mut run = run.spawn();
         run.job();
         let key = format!("big:slot:{slot}");
@@ -57,7 +60,10 @@ fn stop_for_twenty_slots_keeps_its_wait_limit_while_one_server_hangs() {
     println!("stop took {:.2?}", outcome.took);
     // A job that has not ended within the wait gives 75.
     outcome.check(matches!(outcome.code(), Some(0 | 75)), "0 or 75");
-    assert_eq!(outcome.within(Duration::from_secs(4)).stderr_text().matches("to terminate").count(), 2);
+    assert_eq!(
+        outcome.within(Duration::from_secs(4)).stderr_text().matches("to terminate").count(),
+        2
+    );
     for mut job in jobs {
         let outcome = job.finish();
         outcome.check(outcome.stderr_text().contains("redlock-run stop"), "a job that was stopped");
@@ -81,6 +87,9 @@ fn stop_ends_the_job_in_a_healthy_slot_before_it_fails_for_another() {
     let mut job = servers.job_in_slot(7);
     servers.tie("big:slot:3");
     let outcome = servers.command("stop --all-slots --wait 8s big").finish();
-    outcome.stderr_contains("'big:slot:7': it ended").stderr_contains("lock 'big:slot:3'").expect_status(69);
+    outcome
+        .stderr_contains("'big:slot:7': it ended")
+        .stderr_contains("lock 'big:slot:3'")
+        .expect_status(69);
     job.finish().any_output().expect_signal(SIGTERM);
 }

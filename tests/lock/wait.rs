@@ -60,8 +60,8 @@ fn a_waiter_takes_the_lock_as_soon_as_it_is_released() {
     let server = Server::start();
     let mut hand_offs: Vec<Duration> = (0..7).map(|_| hand_off_time(&server)).collect();
     hand_offs.sort();
-    // A wake-up takes about a millisecond; polling would take at least 0.75 s. Use the median, since a busy machine can
-    // delay any single hand-off.
+    // A wake-up takes about a millisecond; polling would take at least 0.75 s. Use the median,
+    // since a busy machine can delay any single hand-off.
     assert!(hand_offs[3] < Duration::from_millis(400), "{hand_offs:?}");
 }
 
@@ -71,7 +71,10 @@ fn hand_off_time(server: &Server) -> Duration {
     let mut waiter = start_waiter(server, &[], ":");
     holder.signal(Signal::SIGTERM);
     wait_until("the holder has released the lock", SOON, || {
-        server.redis.get(KEY).is_none_or(|value| !value.contains(&format!("\"pid\":{}", holder.pid())))
+        server
+            .redis
+            .get(KEY)
+            .is_none_or(|value| !value.contains(&format!("\"pid\":{}", holder.pid())))
     });
     let released = Instant::now();
     waiter.finish().any_output().expect_status(0);
@@ -115,8 +118,8 @@ fn waiting_costs_about_one_request_pair_a_second() {
     let before = server.redis.calls("eval");
     let _waiter = start_waiter(&server, &[], ":");
     let began = Instant::now();
-    // Measure the rate over three seconds. Each wait lasts at least 0.75 s, so at most 4 fit. The holder adds no
-    // requests, since it renews only every 8.1 s.
+    // Measure the rate over three seconds. Each wait lasts at least 0.75 s, so at most 4 fit. The
+    // holder adds no requests, since it renews only every 8.1 s.
     stays("waiting", Duration::from_secs(3), || true);
     let attempts = server.redis.calls("eval") - before;
     let waits = server.redis.calls("blpop");
@@ -173,7 +176,9 @@ fn a_waiter_survives_the_servers_idle_timeout() {
     let mut holder = sh(&server, &["--ttl", "30m"], &script).spawn();
     holder.job();
     let mut waiter = start_waiter(&server, &["-w", "60s"], "echo mine");
-    wait_until("the waiter has tried again", Duration::from_secs(30), || server.redis.calls("blpop") >= 3);
+    wait_until("the waiter has tried again", Duration::from_secs(30), || {
+        server.redis.calls("blpop") >= 3
+    });
     gate.open();
     waiter.wait_for_stdout("mine\n");
     holder.finish().any_output().expect_status(0);

@@ -62,7 +62,12 @@ impl<'a> Waiters<'a> {
 
     /// A run in the wait queue, whose job notes `name` and then runs `script`.
     #[track_caller]
-    pub(crate) fn wait(&self, name: impl std::fmt::Display, options: &[&str], script: &str) -> Running {
+    pub(crate) fn wait(
+        &self,
+        name: impl std::fmt::Display,
+        options: &[&str],
+        script: &str,
+    ) -> Running {
         self.enter(self.run(options, &format!("printf '{name} ' >>served; {script}")))
     }
 
@@ -73,7 +78,8 @@ impl<'a> Waiters<'a> {
 
     /// The entries of the wait queue, on all servers.
     pub(crate) fn entries(&self) -> Vec<String> {
-        // A script without keys also works on a server of a cluster, whatever the wait queue is called there.
+        // A script without keys also works on a server of a cluster, whatever the wait queue is
+        // called there.
         let script = "local queue = redis.call('KEYS', '*:intent*')[1] return queue and redis.call('ZRANGE', queue, 0, -1) or {}";
         let of = |server: &&Server| server.redis.try_query::<Vec<String>>(&["EVAL", script, "0"]);
         self.servers.iter().flat_map(of).flatten().collect()
@@ -85,7 +91,10 @@ impl<'a> Waiters<'a> {
 
     /// The names of the jobs that have started, in order.
     pub(crate) fn served(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("served")).unwrap_or_default().trim_end().to_owned()
+        std::fs::read_to_string(self.dir.path().join("served"))
+            .unwrap_or_default()
+            .trim_end()
+            .to_owned()
     }
 
     #[track_caller]

@@ -1,4 +1,5 @@
-//! The files of `src/` have no dependency cycles, so each can be understood from the files below it.
+//! The files of `src/` have no dependency cycles, so each can be understood from the files below
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +44,14 @@ fn tokens(text: &str) -> Vec<String> {
     found
 }
 
-/// Parses a tree such as `a::{b, c::d as e}`, starting at `at`. Adds each path to `found` with its local name.
-fn parse_use_tree(tokens: &[String], at: &mut usize, prefix: &Segments, found: &mut Vec<(String, Segments)>) {
+/// Parses a tree such as `a::{b, c::d as e}`, starting at `at`. Adds each path to `found` with its
+/// local name.
+fn parse_use_tree(
+    tokens: &[String],
+    at: &mut usize,
+    prefix: &Segments,
+    found: &mut Vec<(String, Segments)>,
+) {
     let mut path = prefix.clone();
     while let Some(token) = tokens.get(*at) {
         *at += 1;
@@ -58,7 +65,9 @@ fn parse_use_tree(tokens: &[String], at: &mut usize, prefix: &Segments, found: &
                 return;
             }
             "self" if !path.is_empty() => {}
-            word if word.chars().all(|c| c.is_alphanumeric() || c == '_') => path.push(word.to_owned()),
+            word if word.chars().all(|c| c.is_alphanumeric() || c == '_') => {
+                path.push(word.to_owned())
+            }
             _ => {}
         }
         match tokens.get(*at).map(String::as_str) {
@@ -107,13 +116,16 @@ fn parse(module: &Segments, text: &str) -> File {
     file
 }
 
-/// Makes `path` absolute. The name of another crate is treated as a child of `module`, and matches no file.
+/// Makes `path` absolute. The name of another crate is treated as a child of `module`, and matches
+/// no file.
 fn absolute(module: &Segments, path: &Segments) -> Option<Segments> {
     let supers = path.iter().take_while(|name| *name == "super").count();
     let rest = || path[supers..].iter().filter(|name| *name != "self").cloned();
     match path.first()?.as_str() {
         "crate" => Some(path.clone()),
-        "super" => Some(module[..module.len().checked_sub(supers)?].iter().cloned().chain(rest()).collect()),
+        "super" => Some(
+            module[..module.len().checked_sub(supers)?].iter().cloned().chain(rest()).collect(),
+        ),
         _ => Some(module.iter().cloned().chain(rest()).collect()),
     }
 }
@@ -124,7 +136,9 @@ fn definition(files: &BTreeMap<Segments, File>, path: &Segments) -> Option<Segme
     let (module, rest) = path.split_at(length);
     let reexported = rest.first().and_then(|name| files[module].reexports.get(name));
     match reexported {
-        Some(next) if next != path => definition(files, &next.iter().chain(&rest[1..]).cloned().collect()),
+        Some(next) if next != path => {
+            definition(files, &next.iter().chain(&rest[1..]).cloned().collect())
+        }
         _ => Some(module.to_vec()),
     }
 }

@@ -1,5 +1,5 @@
-//! The contents of the packages that `make dist` builds, with a stub as the program, and the order of their versions.
-//! `make try-dist` tests installing them.
+//! The contents of the packages that `make dist` builds, with a stub as the program, and the order
+//! of their versions. `make try-dist` tests installing them.
 
 use std::path::Path;
 use std::{env, fs};
@@ -11,10 +11,13 @@ use crate::support::{JobDir, Outcome, Run, tools};
 const REPO_ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 fn in_shell(dir: &JobDir, line: &str) -> Outcome {
-    let run = Run::of("sh", ["-ec", line]).env("CARGO_TARGET_DIR", dir.path()).env("HOME", dir.path());
-    // The notices are made with cargo, which has its toolchain and the crates elsewhere than in this HOME.
-    let home =
-        |name, folder| env::var_os(name).map_or(env::home_dir().unwrap_or_default().join(folder), Into::into);
+    let run =
+        Run::of("sh", ["-ec", line]).env("CARGO_TARGET_DIR", dir.path()).env("HOME", dir.path());
+    // The notices are made with cargo, which has its toolchain and the crates elsewhere than in
+    // this HOME.
+    let home = |name, folder| {
+        env::var_os(name).map_or(env::home_dir().unwrap_or_default().join(folder), Into::into)
+    };
     let run = run
         .env("CARGO_HOME", home("CARGO_HOME", ".cargo"))
         .env("RUSTUP_HOME", home("RUSTUP_HOME", ".rustup"));
@@ -51,7 +54,8 @@ fn the_archive_contains_every_file_that_its_docs_refer_to() {
     assert!(pages.len() > 10, "{pages:?}");
     links_lead_somewhere(pages);
     // The archive's README tells users to install this file.
-    let manual = fs::read_to_string(dir.path().join("share/man/man1/redlock-run.1")).expect("the manual");
+    let manual =
+        fs::read_to_string(dir.path().join("share/man/man1/redlock-run.1")).expect("the manual");
     assert_eq!(
         manual,
         fs::read_to_string(Path::new(REPO_ROOT).join("man/redlock-run.1")).expect("the manual")
@@ -64,14 +68,20 @@ fn the_notices_have_the_licence_of_each_library_in_the_program() {
     let outcome = in_shell(&dir, "tar -xzOf dist/*.tar.gz --wildcards '*/THIRD-PARTY-NOTICES'");
     let notices = outcome.stdout_text();
     outcome.any_output().expect_status(0);
-    let manifest = fs::read_to_string(Path::new(REPO_ROOT).join("Cargo.toml")).expect("the manifest");
+    let manifest =
+        fs::read_to_string(Path::new(REPO_ROOT).join("Cargo.toml")).expect("the manifest");
     let lines = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
-    let lines = lines.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
+    let lines =
+        lines.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
     // ring is linked by way of another crate.
-    for name in lines.filter_map(|line| Some(line.split_once(" = ")?.0)).chain(["ring", "rust", "glibc"]) {
+    for name in
+        lines.filter_map(|line| Some(line.split_once(" = ")?.0)).chain(["ring", "rust", "glibc"])
+    {
         assert!(notices.contains(&format!("\n-- {name}/")), "{name}");
     }
-    for text in ["GNU LESSER GENERAL PUBLIC LICENSE", "Apache License", "Permission is hereby granted"] {
+    for text in
+        ["GNU LESSER GENERAL PUBLIC LICENSE", "Apache License", "Permission is hereby granted"]
+    {
         assert!(notices.contains(text), "{text}");
     }
     assert!(
@@ -80,10 +90,13 @@ fn the_notices_have_the_licence_of_each_library_in_the_program() {
     );
 }
 
-/// With a packaged `/etc/redlock-run.conf`, dpkg would prompt users who created that file before installing.
+/// With a packaged `/etc/redlock-run.conf`, dpkg would prompt users who created that file before
+/// installing.
 #[test]
 fn a_package_contains_a_config_template_and_no_file_in_etc() {
-    for (format, tool, list) in [("deb", "dpkg-deb", "dpkg-deb -c"), ("rpm", "rpmbuild", "rpm -qlp")] {
+    for (format, tool, list) in
+        [("deb", "dpkg-deb", "dpkg-deb -c"), ("rpm", "rpmbuild", "rpm -qlp")]
+    {
         if tools::find(tool).is_none() {
             continue;
         }
@@ -109,9 +122,13 @@ fn the_release_workflow_names_the_maintainer() {
         return;
     }
     let workflow = fs::read_to_string(Path::new(REPO_ROOT).join(".github/workflows/release.yml"));
-    let workflow = workflow.expect("the workflow").replace("${{ github.repository_owner_id }}", "7");
+    let workflow =
+        workflow.expect("the workflow").replace("${{ github.repository_owner_id }}", "7");
     let workflow = workflow.replace("${{ github.repository_owner }}", "R&D");
-    let step = workflow.split("      - ").find(|step| step.starts_with("run: make dist")).expect("the step");
+    let step = workflow
+        .split("      - ")
+        .find(|step| step.starts_with("run: make dist"))
+        .expect("the step");
     let variables = step
         .lines()
         .filter_map(|line| line.trim().split_once(": "))
@@ -159,7 +176,12 @@ fn each_version_is_larger_than_the_one_before() {
         git tag v0.2.0; grows
         commit 0.2.0 2026-12-27; grows
         commit 0.10.0 2026-12-28; git tag v0.10.0; grows"#;
-    let versions = "0.1.0+20261224120000.g\n0.1.0+20261225120000.g\n0.2.0\n0.2.0+20261227120000.g\n0.10.0\n";
+    let versions =
+        "0.1.0+20261224120000.g\n0.1.0+20261225120000.g\n0.2.0\n0.2.0+20261227120000.g\n0.10.0\n";
     let outcome = in_shell(&dir, script);
-    outcome.stderr_contains("raise the version").stderr_contains("v0.3.0").stdout(versions).expect_status(0);
+    outcome
+        .stderr_contains("raise the version")
+        .stderr_contains("v0.3.0")
+        .stdout(versions)
+        .expect_status(0);
 }

@@ -1,4 +1,5 @@
-//! Missing ACL rights are reported at the acquisition, before anything is written, with a hint that can be pasted.
+//! Missing ACL rights are reported at the acquisition, before anything is written, with a hint that
+//! can be pasted.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -30,7 +31,8 @@ fn as_user(server: &Server, options: &[&str], script: &str) -> Run {
     sh(server, &all, script).env("REDLOCK_RUN_PASSWORD", PASSWORD)
 }
 
-/// Asserts that the run exits 77 with a hint, without taking the lock or starting the job. Returns stderr.
+/// Asserts that the run exits 77 with a hint, without taking the lock or starting the job. Returns
+/// stderr.
 #[track_caller]
 fn denied(server: &Server, outcome: Outcome) -> String {
     let text = outcome.stderr_text();
@@ -40,7 +42,8 @@ fn denied(server: &Server, outcome: Outcome) -> String {
     text
 }
 
-/// Runs the hint's `ACL SETUSER` line as an inline command, which has the same quoting as redis-cli.
+/// Runs the hint's `ACL SETUSER` line as an inline command, which has the same quoting as
+/// redis-cli.
 fn paste_the_hint(server: &Server, text: &str) {
     let start = text.find("ACL SETUSER ").expect("a line to paste");
     let line = text[start..].lines().next().expect("a line");
@@ -80,11 +83,14 @@ fn a_missing_eval_right_is_named_in_the_error() {
     assert!(text.contains("eval"), "{text}");
 }
 
-/// Most servers quote the user name in the error. The "key" in "keycloak" must not be read as a missing key right.
+/// Most servers quote the user name in the error. The "key" in "keycloak" must not be read as a
+/// missing key right.
 #[test]
 fn a_user_name_containing_key_does_not_hide_the_missing_right() {
     for server in servers(&[]) {
-        server.redis.send(&["ACL", "SETUSER", "keycloak", "on", ">S3cret", "~job*", "+@all", "-eval"]);
+        server
+            .redis
+            .send(&["ACL", "SETUSER", "keycloak", "on", ">S3cret", "~job*", "+@all", "-eval"]);
         let run = sh(&server, &["-n", "--user", "keycloak"], "echo ran");
         let outcome = run.env("REDLOCK_RUN_PASSWORD", PASSWORD).finish();
         denied(&server, outcome.stderr_contains("no permission to run 'eval'"));
@@ -120,7 +126,8 @@ fn a_user_restricted_to_other_keys_is_denied() {
     denied(&server, as_user(&server, &["-w", "30s"], "echo ran").finish());
 }
 
-/// Starts one server of each supported kind that is available. They word errors inside scripts differently.
+/// Starts one server of each supported kind that is available. They word errors inside scripts
+/// differently.
 fn servers(args: &[&str]) -> Vec<Server> {
     let others = downloads::SERVERS.iter().filter_map(|name| downloads::server(name));
     let others = others.map(|program| Server::start_program(&program, args));
@@ -137,7 +144,8 @@ fn each_missing_right_exits_77_at_once_and_the_hint_grants_it() {
             let run = || as_user(&server, &["-w", "30s"], "echo ran").finish();
             let outcome = run().within(Duration::from_secs(5));
             if outcome.stdout_text() == "ran\n" {
-                // The acquisition does not need this command, so the release must work without it, too.
+                // The acquisition does not need this command, so the release must work without it,
+                // too.
                 outcome.check(!needed.contains(missing), &format!("a refusal without {missing}"));
             } else {
                 paste_the_hint(&server, &denied(&server, outcome));
@@ -160,20 +168,25 @@ fn check_suggests_sufficient_rights_and_names_each_missing_one() {
         paste_the_hint(&server, &text);
         assert_life_cycle(&server, |options, script| as_user(&server, options, script));
         for option in [["--slots", "2"], ["--once-per", "1m"]] {
-            as_user(&server, &option, "redlock-run -n --user jobs --key job true").finish().expect_status(0);
+            as_user(&server, &option, "redlock-run -n --user jobs --key job true")
+                .finish()
+                .expect_status(0);
         }
         let outcome = check();
         outcome.check(outcome.stdout_text().contains("released in"), "a passed lock test");
         outcome.any_output().expect_status(0);
 
-        let line = text.lines().find_map(|line| line.split_once("ACL SETUSER jobs ")).expect("a line").1;
+        let line =
+            text.lines().find_map(|line| line.split_once("ACL SETUSER jobs ")).expect("a line").1;
         for missing in line.split_whitespace().filter_map(|word| word.strip_prefix('+')) {
             set_user(&server, &line.replace(&format!("+{missing}"), &format!("-{missing}")));
             let outcome = check();
             let report = outcome.stdout_text();
             if RELEASED_RIGHTS.iter().any(|rights| !rights.contains(&format!("+{missing}"))) {
-                outcome
-                    .check(report.contains("released in"), &format!("a passed lock test without {missing}"));
+                outcome.check(
+                    report.contains("released in"),
+                    &format!("a passed lock test without {missing}"),
+                );
                 let _ = outcome.any_output();
                 continue;
             }
@@ -184,7 +197,8 @@ fn check_suggests_sufficient_rights_and_names_each_missing_one() {
     }
 }
 
-/// The rights that 4078385 documents, and those of 4edfb1e and c2c459a. Later versions must not need more.
+/// The rights that 4078385 documents, and those of 4edfb1e and c2c459a. Later versions must not
+/// need more.
 const RELEASED_RIGHTS: [&str; 2] = [
     "~job ~job:* +eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +lpop +rpush",
     "~job ~job:* +eval +zrem +type +getrange +pttl +pexpire +del +set +time +blpop +rpush +lpush +lrange",
@@ -200,7 +214,8 @@ fn the_rights_documented_by_any_version_are_enough_for_every_run() {
             assert_life_cycle(&server, run);
             let nested = "redlock-run -n --user jobs --key job echo ran";
             // Each run finds the unused wake-up that the previous run left.
-            for options in [&["-n"][..], &["--slots", "2"], &["--no-trace"], &["--once-per", "1m"]] {
+            for options in [&["-n"][..], &["--slots", "2"], &["--no-trace"], &["--once-per", "1m"]]
+            {
                 run(options, nested).finish().stdout("ran\n").expect_status(0);
             }
             run(&["--once-per", "1m"], nested).finish().expect_status(0);
@@ -251,7 +266,10 @@ fn without_access_to_the_fence_key_the_hint_suggests_no_trace() {
     let server = server_with_user("~job ~job:wake ~job:holds +@all");
     let text = denied(&server, as_user(&server, &["-n"], "echo ran").finish());
     assert!(text.contains("--no-trace"), "{text}");
-    as_user(&server, &["-n", "--no-trace", "-q"], "echo ran").finish().stdout("ran\n").expect_status(0);
+    as_user(&server, &["-n", "--no-trace", "-q"], "echo ran")
+        .finish()
+        .stdout("ran\n")
+        .expect_status(0);
     assert!(!server.redis.exists(KEY));
 }
 
@@ -272,7 +290,8 @@ fn the_key_pattern_in_the_hint_is_escaped() {
     run("job1x").any_output().expect_status(77);
 }
 
-/// AUTH and EVAL are pipelined. If the default user needs no password, EVAL can succeed although AUTH failed.
+/// AUTH and EVAL are pipelined. If the default user needs no password, EVAL can succeed although
+/// AUTH failed.
 #[test]
 fn a_lock_acquired_despite_a_failed_login_is_released() {
     let server = server_with_user(ALL);
@@ -318,7 +337,10 @@ fn denied_side_keys_are_left_out_while_one_of_three_nodes_is_down() {
 fn a_tick_is_recorded_although_another_side_key_is_denied() {
     let server = server_with_user("~job ~job:wake ~job:fence ~job:tick +@all");
     for output in ["ran\n", ""] {
-        as_user(&server, &["--once-per", "1h"], "echo ran").finish().stdout(output).expect_status(0);
+        as_user(&server, &["--once-per", "1h"], "echo ran")
+            .finish()
+            .stdout(output)
+            .expect_status(0);
     }
 }
 
@@ -328,7 +350,8 @@ fn a_refusal_by_two_nodes_exits_77_although_the_third_is_down() {
     servers[2].kill();
     let urls = servers.each_ref().map(Server::url).join(" ");
     for password in [PASSWORD, "wr0ng"] {
-        let run = as_user(&servers[0], &["--once-per", "10s"], "echo ran").env("REDLOCK_RUN_URL", &urls);
+        let run =
+            as_user(&servers[0], &["--once-per", "10s"], "echo ran").env("REDLOCK_RUN_URL", &urls);
         denied(&servers[0], run.env("REDLOCK_RUN_PASSWORD", password).finish());
     }
 }

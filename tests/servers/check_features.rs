@@ -1,4 +1,5 @@
-//! `check` on servers that can hold a lock but lack another feature, and on one whose scripts may not call `TIME`.
+//! `check` on servers that can hold a lock but lack another feature, and on one whose scripts may
+//! not call `TIME`.
 
 use crate::support::jobs::KEY;
 use crate::support::{Outcome, Proxy, Run, Server};
@@ -26,7 +27,9 @@ fn check_waits_for_a_real_notification_and_keeps_its_exit_code() {
 #[test]
 fn check_says_if_notifications_are_refused() {
     let server = Server::start_with(&["--appendonly", "yes", "--rename-command", "CLIENT", ""]);
-    check(&server.url()).stdout_contains("CLIENT TRACKING is refused: a job notices stop").expect_status(0);
+    check(&server.url())
+        .stdout_contains("CLIENT TRACKING is refused: a job notices stop")
+        .expect_status(0);
 }
 
 #[test]

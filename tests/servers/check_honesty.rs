@@ -17,7 +17,8 @@ fn the_keys_of_an_interrupted_check_expire_within_a_minute_and_are_never_listed(
     let proxy = Proxy::on_socket(&server);
     // The check then hangs in the middle, after it has completed one trial run and begun the next.
     proxy.replace("BLPOP", &["BLPOP", "nothing", "0"]);
-    let mut check = Run::without_url(["check", "--command-timeout", "60s", "--url", proxy.url()]).spawn();
+    let mut check =
+        Run::without_url(["check", "--command-timeout", "60s", "--url", proxy.url()]).spawn();
     wait_until("the check hangs", SOON, || server.waiters() == 1);
     check.signal(SIGKILL);
     check.finish().expect_signal(SIGKILL);
@@ -37,8 +38,8 @@ fn check_warns_if_the_clocks_of_the_servers_differ() {
     let urls = format!("{} {} {}", servers[0].url(), proxy.url(), servers[2].url());
     let check = || Run::without_url(["check"]).env("REDLOCK_RUN_URL", &urls).finish();
     check().any_output().expect_status(0);
-    let ahead =
-        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time") + Duration::from_secs(600);
+    let ahead = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time")
+        + Duration::from_secs(600);
     proxy.replace("TIME", &["EVAL", "return ARGV", "0", &ahead.as_secs().to_string(), "0"]);
     let outcome = check().stdout_contains("proxy.sock is 9m");
     outcome.stdout_contains("a fencing token may be smaller than an earlier one").expect_status(1);
@@ -56,13 +57,16 @@ fn check_says_what_follows_in_a_cluster_without_wait() {
 
 #[test]
 fn a_run_with_sentinel_names_wait_if_the_master_lacks_it() {
-    let master = Server::start_on_port(&[&["--rename-command", "WAIT", ""][..], &SYNCS_AT_ONCE].concat());
+    let master =
+        Server::start_on_port(&[&["--rename-command", "WAIT", ""][..], &SYNCS_AT_ONCE].concat());
     let _replica = Server::start_on_port(&["--replicaof", "127.0.0.1", &master.port().to_string()]);
     wait_until("the replica is online", SOON, || {
         master.redis.query::<String>(&["INFO"]).contains("state=online")
     });
-    let (port, settings) =
-        (free_port(), format!("bind 127.0.0.1\nsentinel monitor m 127.0.0.1 {} 1\n", master.port()));
+    let (port, settings) = (
+        free_port(),
+        format!("bind 127.0.0.1\nsentinel monitor m 127.0.0.1 {} 1\n", master.port()),
+    );
     let sentinel = Sentinel::start(master.dir(), ("127.0.0.1", port), &settings, None);
     wait_until("the Sentinel knows the replica", SOON, || sentinel.knows(1, 1));
     let run = Run::without_url(["--sentinel", "m", "--command-timeout", "10s", "-k", KEY, "true"]);

@@ -41,10 +41,14 @@ fn nested_runs_once_per_and_slots_work_in_a_cluster() {
     let cluster = Cluster::start(0);
     let inner = "redlock-run -n --key job -- echo inner";
     run(&cluster, KEY, &[], inner).finish().stdout("inner\n").expect_status(0);
-    run(&cluster, "nightly", &["--once-per", "1h"], "echo ran").finish().stdout("ran\n").expect_status(0);
+    run(&cluster, "nightly", &["--once-per", "1h"], "echo ran")
+        .finish()
+        .stdout("ran\n")
+        .expect_status(0);
     run(&cluster, "nightly", &["--once-per", "1h"], "echo ran").finish().expect_status(0);
     let slots = ["--slots", "2"];
-    let mut holders: Vec<_> = (0..2).map(|_| run(&cluster, "few", &slots, SLEEPS).spawn()).collect();
+    let mut holders: Vec<_> =
+        (0..2).map(|_| run(&cluster, "few", &slots, SLEEPS).spawn()).collect();
     for holder in &mut holders {
         holder.job();
     }
@@ -135,7 +139,10 @@ fn several_addresses_of_a_cluster_are_one_node_and_some_may_be_dead() {
     for _ in 0..2 {
         let mut holder = on(&["--key", &key, "--", "sh", "-c", SLEEPS]).spawn();
         holder.job();
-        on(&["-n", "--key", &key, "--", "true"]).finish().stderr_contains("held by").expect_status(75);
+        on(&["-n", "--key", &key, "--", "true"])
+            .finish()
+            .stderr_contains("held by")
+            .expect_status(75);
         on(&["status", &key]).finish().any_output().expect_status(0);
         holder.signal(SIGTERM);
         holder.finish().any_output().expect_signal(SIGTERM);
@@ -172,7 +179,8 @@ fn a_job_outlives_its_master_if_a_replica_takes_over() {
     let args = ["--ttl", "40s", "--key", &key, "--", "sh", "-c", SLEEPS];
     let mut holder = Run::without_url(args).env("REDLOCK_RUN_URL", known).spawn();
     holder.job();
-    let has_the_lock = |server: &Server| server.redis.query::<Vec<String>>(&["KEYS", "*"]).contains(&key);
+    let has_the_lock =
+        |server: &Server| server.redis.query::<Vec<String>>(&["KEYS", "*"]).contains(&key);
     wait_until("the replica has the lock", SOON, || has_the_lock(&cluster.servers[3]));
     fail_over_first_master(&mut cluster);
     let promoted = &cluster.servers[3].redis;
@@ -232,7 +240,8 @@ fn several_addresses_of_a_slow_cluster_are_one_node() {
     }
 }
 
-/// The second address grants the first attempt. The first address, which is the one that is kept, redirects its undoing.
+/// The second address grants the first attempt. The first address, which is the one that is kept,
+/// redirects its undoing.
 #[test]
 fn a_reader_with_several_addresses_leaves_no_share_behind() {
     let cluster = Cluster::start(0);
@@ -245,7 +254,8 @@ fn a_reader_with_several_addresses_leaves_no_share_behind() {
     assert!(!cluster.servers[1].redis.exists(&key), "a share of the first attempt is left");
 }
 
-/// The run asks the master of the first slot for a pause, so its connection is no longer at the master of its own slot.
+/// The run asks the master of the first slot for a pause, so its connection is no longer at the
+/// master of its own slot.
 #[test]
 fn a_run_that_meets_a_pause_gives_its_further_slot_back() {
     let cluster = Cluster::start(0);

@@ -1,5 +1,5 @@
-//! When Redis refuses or hangs, a run fails in bounded time. It does not report a busy lock, leave a lock behind or
-//! start the job.
+//! When Redis refuses or hangs, a run fails in bounded time. It does not report a busy lock, leave
+//! a lock behind or start the job.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -11,7 +11,8 @@ use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays, wait_for};
 use crate::support::{Mode, Outcome, Proxy, Run, Server, host, stalls};
 
-/// Asserts that the run exits with `status` and an error containing `part`, and does not report a busy lock.
+/// Asserts that the run exits with `status` and an error containing `part`, and does not report a
+/// busy lock.
 #[track_caller]
 pub(crate) fn refused(outcome: Outcome, status: i32, part: &str) {
     let text = outcome.stderr_text();
@@ -137,7 +138,8 @@ fn a_demoted_primary_that_still_shows_a_lock_is_unavailable_not_busy() {
     refused(sh(&server, &["-n"], "echo ran").finish(), 69, "READONLY");
 }
 
-/// Each lease expires before its reply arrives. The run must not retry forever, least of all with -n.
+/// Each lease expires before its reply arrives. The run must not retry forever, least of all with
+/// -n.
 #[test]
 fn a_lease_that_expires_before_the_reply_exits_69_and_leaves_no_lock() {
     let server = Server::start();
@@ -145,14 +147,15 @@ fn a_lease_that_expires_before_the_reply_exits_69_and_leaves_no_lock() {
     proxy.set(Mode::Delay(Duration::from_millis(400)));
     for wait in [&["-n"][..], &["-w", "2s"]] {
         let options = [&["--ttl", "300ms"], wait].concat();
-        let outcome = sh(&server, &options, "echo ran").env("REDLOCK_RUN_URL", proxy.url()).finish();
+        let outcome =
+            sh(&server, &options, "echo ran").env("REDLOCK_RUN_URL", proxy.url()).finish();
         refused(outcome.within(Duration::from_secs(8)), 69, "too late for a lease of 300ms");
         assert!(!server.redis.exists(KEY));
     }
 }
 
-/// The server sends an error and disconnects while the run is still sending its password. The run must report the
-/// server's error, not the failed write.
+/// The server sends an error and disconnects while the run is still sending its password. The run
+/// must report the server's error, not the failed write.
 #[test]
 fn too_many_clients_exits_69_with_the_servers_error() {
     let server = Server::start_on_port(&["--maxclients", "1"]);
@@ -177,7 +180,8 @@ fn too_many_clients_exits_69_with_the_servers_error() {
     drop(occupant);
 }
 
-/// The acquire script starts with a write that needs no memory, and Redis lets a script finish once it has written.
+/// The acquire script starts with a write that needs no memory, and Redis lets a script finish once
+/// it has written.
 #[test]
 fn a_redis_that_is_out_of_memory_still_grants_the_lock() {
     let server = Server::start();

@@ -27,8 +27,11 @@ fn the_hint_of_status_grants_no_write_access() {
     let server = Server::start();
     let _holder = holding(&server, &[]);
     paste(&server.redis, "ACL SETUSER viewer on >pw");
-    let status =
-        || Run::on(&server, ["status", "--user", "viewer", KEY]).env("REDLOCK_RUN_PASSWORD", "pw").finish();
+    let status = || {
+        Run::on(&server, ["status", "--user", "viewer", KEY])
+            .env("REDLOCK_RUN_PASSWORD", "pw")
+            .finish()
+    };
     let hint = hint_of(status());
     assert_eq!(hint, "ACL SETUSER viewer %R~job %R~job:* +eval +type +pttl +getrange +eval_ro");
     paste(&server.redis, &hint);
@@ -54,11 +57,13 @@ fn the_hint_for_a_sentinel_grants_only_the_subcommands_that_are_sent() {
         return;
     }
     let group = SentinelGroup::start(1, None, None);
-    let paste_all = |line: &str| group.sentinels.iter().for_each(|sentinel| paste(&sentinel.redis, line));
+    let paste_all =
+        |line: &str| group.sentinels.iter().for_each(|sentinel| paste(&sentinel.redis, line));
     paste_all("ACL SETUSER jobs on >pw");
     let urls = group.urls().replace("//", "//jobs:pw@");
     let run = |master| {
-        let args = ["--sentinel", master, "--command-timeout", "10s", "-w", "20s", "-k", KEY, "true"];
+        let args =
+            ["--sentinel", master, "--command-timeout", "10s", "-w", "20s", "-k", KEY, "true"];
         Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish()
     };
     let hint = hint_of(run(MASTER));
@@ -78,9 +83,14 @@ fn the_hint_of_a_subcommand_is_enough_and_has_no_command_that_only_a_run_needs()
     }
     let server = Server::start();
     let works_after_hint = |args: &[&str], needless: &str| {
-        paste(&server.redis, "ACL SETUSER admin reset on >pw ~job ~job:* +eval +type +pttl +getrange");
+        paste(
+            &server.redis,
+            "ACL SETUSER admin reset on >pw ~job ~job:* +eval +type +pttl +getrange",
+        );
         let run = || {
-            Run::on(&server, [args, &["--user", "admin"]].concat()).env("REDLOCK_RUN_PASSWORD", "pw").finish()
+            Run::on(&server, [args, &["--user", "admin"]].concat())
+                .env("REDLOCK_RUN_PASSWORD", "pw")
+                .finish()
         };
         let hint = hint_of(run());
         assert!(!hint.contains(needless) && !hint.contains("+blpop"), "{args:?}: {hint}");
@@ -106,8 +116,12 @@ fn the_narrowest_permissions_that_were_enough_for_a_subcommand_still_are() {
     let server = Server::start();
     let with = |commands: &str, args: &[&str]| {
         let reading = "+eval +type +pttl +getrange +zrem";
-        paste(&server.redis, &format!("ACL SETUSER admin reset on >pw ~job ~job:* {reading} {commands}"));
-        let run = Run::on(&server, [args, &["--user", "admin"]].concat()).env("REDLOCK_RUN_PASSWORD", "pw");
+        paste(
+            &server.redis,
+            &format!("ACL SETUSER admin reset on >pw ~job ~job:* {reading} {commands}"),
+        );
+        let run = Run::on(&server, [args, &["--user", "admin"]].concat())
+            .env("REDLOCK_RUN_PASSWORD", "pw");
         run.finish().any_output().expect_status(0);
     };
     let _holder = holding(&server, &["--ttl", "6s"]);
@@ -123,7 +137,8 @@ fn the_hint_for_a_refused_database_does_not_grant_all_databases() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     proxy.refuse("SELECT", "NOPERM User default has no permissions to access database 3");
-    let outcome = Run::without_url(["--url", &format!("{}?db=3", proxy.url()), "-k", KEY, "true"]).finish();
+    let outcome =
+        Run::without_url(["--url", &format!("{}?db=3", proxy.url()), "-k", KEY, "true"]).finish();
     outcome.check(!outcome.stderr_text().contains("alldbs"), "no grant of all databases");
     outcome.stderr_contains("hint: add 3 to this user's list of databases").expect_status(77);
 }

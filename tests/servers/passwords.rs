@@ -14,7 +14,8 @@ const PASSWORD: &str = "S3cret";
 fn a_wrong_password_exits_77_at_once_even_with_wait() {
     let server = Server::start_with_password(PASSWORD);
     for options in [["-n", "-q"], ["-w", "60s"]] {
-        let outcome = sh(&server, &options, "echo ran").env("REDLOCK_RUN_PASSWORD", "wr0ng").finish();
+        let outcome =
+            sh(&server, &options, "echo ran").env("REDLOCK_RUN_PASSWORD", "wr0ng").finish();
         let text = outcome.stderr_text();
         outcome.check(!text.contains("wr0ng"), "no password in the message");
         outcome.stderr_contains("redlock-run: ").within(Duration::from_secs(5)).expect_status(77);
@@ -34,7 +35,9 @@ fn the_error_for_a_wrong_password_names_its_source() {
         let outcome = run.finish();
         let text = outcome.stderr_text();
         outcome.check(!text.contains("wr0ng"), "no password in the message");
-        outcome.stderr_contains(&format!("(password from {source}); 'true' was not run\n")).expect_status(77);
+        outcome
+            .stderr_contains(&format!("(password from {source}); 'true' was not run\n"))
+            .expect_status(77);
     };
     assert_rejected(run(&["--url", &server.tcp_url(), "--password-file", name]), name);
     assert_rejected(run(&["--url", &url("wr0ng")]), "--url");
@@ -63,11 +66,13 @@ fn the_error_for_a_wrong_password_points_out_likely_stray_characters() {
         outcome.check(!text.contains(PASSWORD), "no password in the message");
         outcome.stderr_contains(hint).expect_status(77);
     };
-    let text = format!("REDLOCK_RUN_URL={}\nREDLOCK_RUN_PASSWORD={PASSWORD} # prod\n", server.url());
+    let text =
+        format!("REDLOCK_RUN_URL={}\nREDLOCK_RUN_PASSWORD={PASSWORD} # prod\n", server.url());
     fs::write(&file, text).expect("a file");
     let run = Run::without_url(["--key", KEY, "-n", "true"]).env("REDLOCK_RUN_CONFIG", &file);
     assert_rejected(run, "the value contains ' #'");
-    let in_quotes = sh(&server, &["-n"], "true").env("REDLOCK_RUN_PASSWORD", format!("\"{PASSWORD}\""));
+    let in_quotes =
+        sh(&server, &["-n"], "true").env("REDLOCK_RUN_PASSWORD", format!("\"{PASSWORD}\""));
     assert_rejected(in_quotes, "quotation marks at both ends");
     for (text, hint) in [
         (format!("# the Redis of the jobs\n{PASSWORD}\n"), "several lines"),
@@ -122,9 +127,13 @@ fn a_password_is_read_from_a_file_or_variable_in_order_of_precedence() {
     assert_runs(sh(&server, &[], "echo ran").env("REDLOCK_RUN_PASSWORD", PASSWORD));
     assert_runs(sh(&server, &[], "echo ran").env("REDISCLI_AUTH", PASSWORD));
     // The option wins over the environment.
-    assert_runs(sh(&server, &["--password-file", file], "echo ran").env("REDLOCK_RUN_PASSWORD", "wr0ng"));
     assert_runs(
-        sh(&server, &[], "echo ran").env("REDLOCK_RUN_PASSWORD", PASSWORD).env("REDISCLI_AUTH", "wr0ng"),
+        sh(&server, &["--password-file", file], "echo ran").env("REDLOCK_RUN_PASSWORD", "wr0ng"),
+    );
+    assert_runs(
+        sh(&server, &[], "echo ran")
+            .env("REDLOCK_RUN_PASSWORD", PASSWORD)
+            .env("REDISCLI_AUTH", "wr0ng"),
     );
 }
 
@@ -167,8 +176,16 @@ fn white_space_around_a_password_is_left_out_only_if_redis_refuses_it() {
         std::fs::write(&file, saved).expect("a file");
         for database in [0, 2] {
             let url = format!("{}?db={database}", server.url());
-            let args =
-                ["-n", "--url", &url, "--password-file", file.to_str().expect("a path"), "-k", "job", "true"];
+            let args = [
+                "-n",
+                "--url",
+                &url,
+                "--password-file",
+                file.to_str().expect("a path"),
+                "-k",
+                "job",
+                "true",
+            ];
             Run::without_url(args).finish().any_output().expect_status(status);
         }
         let log: Vec<redis::Value> = server.redis.query(&["ACL", "LOG"]);

@@ -9,8 +9,8 @@ use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::stays;
 use crate::support::{Proxy, Server};
 
-/// The errors for a refused command from Envoy, Codis, Predixy, Redis Cluster Proxy, Tair (two) and Redis (two). `{}`
-/// stands for the command's name.
+/// The errors for a refused command from Envoy, Codis, Predixy, Redis Cluster Proxy, Tair (two) and
+/// Redis (two). `{}` stands for the command's name.
 const REFUSALS: [&str; 8] = [
     "unsupported command '{}'",
     "ERR handle request, command '{}' is not allowed",
@@ -22,7 +22,8 @@ const REFUSALS: [&str; 8] = [
     "NOPERM this user has no permissions to run the '{}' command",
 ];
 
-/// Asserts that a run exits at once when `command` is refused, despite `-w 30s`: a retry cannot help.
+/// Asserts that a run exits at once when `command` is refused, despite `-w 30s`: a retry cannot
+/// help.
 fn assert_exits_at_once_without(command: &str, database: &str) {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
@@ -45,7 +46,8 @@ fn the_run_exits_77_at_once_if_a_proxy_refuses_select() {
     assert_exits_at_once_without("SELECT", "?db=2");
 }
 
-/// A cluster has only database 0. The error may count as a missing right (77) or as a wrong setting (78).
+/// A cluster has only database 0. The error may count as a missing right (77) or as a wrong setting
+/// (78).
 #[test]
 fn selecting_a_database_in_a_cluster_fails_at_once() {
     let server = Server::start_on_port(&["--cluster-enabled", "yes"]);

@@ -1,4 +1,5 @@
-//! Each state in which Redis refuses requests, in each phase of a run: acquisition, renewal and release.
+//! Each state in which Redis refuses requests, in each phase of a run: acquisition, renewal and
+//! release.
 
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
@@ -17,7 +18,8 @@ struct Refusal {
     message: &'static str,
     /// The exit status of a run that cannot acquire the lock.
     status: i32,
-    /// Commands that cause the state, written as for redis-cli. The last one may block until the state ends.
+    /// Commands that cause the state, written as for redis-cli. The last one may block until the
+    /// state ends.
     begin: &'static [&'static str],
     /// Commands that end the state.
     end: &'static [&'static str],
@@ -114,8 +116,13 @@ fn a_lack_of_replicas_is_reported_in_each_phase() {
         return;
     }
     let begin = &["CONFIG SET min-replicas-to-write 1"];
-    Refusal { message: "NOREPLICAS", status: 69, begin, end: &["CONFIG SET min-replicas-to-write 0"] }
-        .check_each_phase(&Server::start());
+    Refusal {
+        message: "NOREPLICAS",
+        status: 69,
+        begin,
+        end: &["CONFIG SET min-replicas-to-write 0"],
+    }
+    .check_each_phase(&Server::start());
 }
 
 /// The snapshot fails because files cannot be created in /proc.
@@ -132,7 +139,8 @@ fn a_failed_snapshot_is_reported_in_each_phase() {
 #[test]
 fn a_server_busy_with_a_script_is_reported_in_each_phase() {
     let begin = &["CONFIG SET lua-time-limit 50", "EVAL \"while true do end\" 0"];
-    Refusal { message: "BUSY", status: 69, begin, end: &["SCRIPT KILL"] }.check_each_phase(&Server::start());
+    Refusal { message: "BUSY", status: 69, begin, end: &["SCRIPT KILL"] }
+        .check_each_phase(&Server::start());
 }
 
 #[test]
@@ -153,7 +161,9 @@ fn an_unassigned_hash_slot_is_reported_in_each_phase() {
     let command: Vec<&str> =
         ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect();
     server.redis.send(&command);
-    wait_until("the cluster is up", SOON, || server.redis.try_query::<bool>(&["EXISTS", KEY]).is_ok());
+    wait_until("the cluster is up", SOON, || {
+        server.redis.try_query::<bool>(&["EXISTS", KEY]).is_ok()
+    });
     let (begin, end) = (&["CLUSTER DELSLOTS 2906"], &["CLUSTER ADDSLOTS 2906"]);
     Refusal { message: "CLUSTERDOWN", status: 69, begin, end }.check_each_phase(&server);
 }
@@ -161,8 +171,13 @@ fn an_unassigned_hash_slot_is_reported_in_each_phase() {
 #[test]
 fn the_client_limit_is_reported_in_each_phase() {
     let begin = &["CONFIG SET maxclients 1", DISCONNECT_RUNS];
-    Refusal { message: "max number of clients", status: 69, begin, end: &["CONFIG SET maxclients 1000"] }
-        .check_each_phase(&Server::start());
+    Refusal {
+        message: "max number of clients",
+        status: 69,
+        begin,
+        end: &["CONFIG SET maxclients 1000"],
+    }
+    .check_each_phase(&Server::start());
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Replies from a fake server: errors that are hard to provoke in a real Redis, and replies in other protocols.
+//! Replies from a fake server: errors that are hard to provoke in a real Redis, and replies in
+//! other protocols.
 
 use std::time::Duration;
 
@@ -45,7 +46,11 @@ fn error_replies_are_classified_by_their_code() {
             "refused",
         ),
         // Redis after 7.0, and Valkey.
-        ("-ERR ACL failure in script: User jobs has no permissions to run the 'zrem' command", 77, "zrem"),
+        (
+            "-ERR ACL failure in script: User jobs has no permissions to run the 'zrem' command",
+            77,
+            "zrem",
+        ),
         (
             "-ERR Unknown Redis command called from script script: f_1, on @user_script:4.",
             77,
@@ -72,7 +77,10 @@ fn error_replies_are_classified_by_their_code() {
 #[test]
 fn a_reply_in_another_protocol_exits_76() {
     for (reply, cause) in [
-        ("HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\n", "the server answers in HTTP,"),
+        (
+            "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\n",
+            "the server answers in HTTP,",
+        ),
         ("SSH-2.0-x\r\n", "the server answers in SSH,"),
         ("220 mail ready\r\n", "the server does not speak the Redis protocol;"),
     ] {
@@ -95,14 +103,16 @@ fn an_oversized_reply_takes_bounded_time_and_memory() {
         format!("*1000000\r\n{}", ":1\r\n".repeat(size / 4)),
     ] {
         let fake = Fake::answering(&reply);
-        // 8 s of CPU time, which does not depend on the machine's load, and 200 MB of address space, most of which is
-        // never touched.
+        // 8 s of CPU time, which does not depend on the machine's load, and 200 MB of address
+        // space, most of which is never touched.
         let limits = "ulimit -t 8; ulimit -v 200000";
         let line = format!("{limits}; exec redlock-run -n --url '{}' --key {KEY} true", fake.url());
         // In its own session, the run gets as large a share of the CPU as all other tests together.
-        let outcome = Run::of("setsid", ["sh", "-c", &line]).finish().within(Duration::from_secs(30));
+        let outcome =
+            Run::of("setsid", ["sh", "-c", &line]).finish().within(Duration::from_secs(30));
         outcome.check(!outcome.stderr_text().contains("held by"), "no claim that the lock is held");
-        outcome.check(matches!(outcome.code(), Some(69 | 76)), "69 (unavailable) or 76 (not Redis)");
+        outcome
+            .check(matches!(outcome.code(), Some(69 | 76)), "69 (unavailable) or 76 (not Redis)");
         let reported = outcome.stderr_text().starts_with("redlock-run: ");
         outcome.check(reported, "a message from redlock-run");
     }

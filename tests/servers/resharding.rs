@@ -19,7 +19,9 @@ fn at(url: &str, args: &[&str]) -> Run {
 
 /// Creates the user `jobs` with what the docs grant it for a cluster, and returns its URL.
 fn documented_url(cluster: &Cluster) -> String {
-    let row = include_str!("../../docs/tls-and-acl.md").lines().find(|line| line.contains("` | a cluster"));
+    let row = include_str!("../../docs/tls-and-acl.md")
+        .lines()
+        .find(|line| line.contains("` | a cluster"));
     let further = row.and_then(|row| row.split('`').nth(1)).expect("a row").replace('\\', "");
     let user = documented_user("minimal").replace("minimal", "jobs");
     cluster.send_to_all(&format!("{user} {further}"));
@@ -34,9 +36,12 @@ fn other_master<'a>(cluster: &'a Cluster, key: &str) -> &'a Server {
 /// Starts a job that succeeds when the gate opens, and waits until its start is recorded.
 fn gated_job(cluster: &Cluster, url: &str, ttl: &str) -> (Running, Gate) {
     let gate = Gate::new(&cluster.servers[0]);
-    let mut run = at(url, &["--ttl", ttl, "-k", KEY, "-c", &format!("echo $$; {}", gate.wait())]).spawn();
+    let mut run =
+        at(url, &["--ttl", ttl, "-k", KEY, "-c", &format!("echo $$; {}", gate.wait())]).spawn();
     run.job();
-    wait_until("the start is recorded", SOON, || cluster.keys().iter().any(|key| key.contains(":runs")));
+    wait_until("the start is recorded", SOON, || {
+        cluster.keys().iter().any(|key| key.contains(":runs"))
+    });
     (run, gate)
 }
 
@@ -50,7 +55,10 @@ fn wait_for_refused_release(target: &Server) {
 fn assert_released_and_recorded(cluster: &Cluster, outcome: Outcome) {
     outcome.check(outcome.stderr_text().is_empty(), "no message");
     outcome.any_output().expect_status(0);
-    at(&cluster.url(0), &["status", KEY]).finish().stdout_contains("job\tfree\tok, ").expect_status(1);
+    at(&cluster.url(0), &["status", KEY])
+        .finish()
+        .stdout_contains("job\tfree\tok, ")
+        .expect_status(1);
 }
 
 #[test]
@@ -70,7 +78,8 @@ fn a_job_and_its_release_survive_a_hash_slot_that_stays_open_for_two_ttls() {
     assert_released_and_recorded(&cluster, run.finish());
 }
 
-/// A new connection subscribes to notifications before its first renewal, and that must not use up `ASKING`.
+/// A new connection subscribes to notifications before its first renewal, and that must not use up
+/// `ASKING`.
 #[test]
 fn a_renewal_follows_a_moved_key_at_its_first_try() {
     let cluster = Cluster::start(0);
@@ -174,17 +183,25 @@ fn status_shows_the_other_locks_while_one_hash_slot_is_open() {
             r#"{"key":"z","state":"free""#,
             "\n{\"key\":\"job\",\"state\":\"unknown\"}\n",
         ),
-        (&["status", "--metrics"], "_failed{lock=\"z\"} 1\n", "\nredlock_run_unreadable{lock=\"job\"} 1\n"),
+        (
+            &["status", "--metrics"],
+            "_failed{lock=\"z\"} 1\n",
+            "\nredlock_run_unreadable{lock=\"job\"} 1\n",
+        ),
         (&["status", "--history"], "z\texit 1", ""),
     ] {
         let outcome = at(&url, args).finish().stdout_contains(shown).stdout_contains(unknown);
-        outcome.check(outcome.stdout_text().matches(KEY).count() <= 1, "nothing else about that lock");
+        outcome
+            .check(outcome.stdout_text().matches(KEY).count() <= 1, "nothing else about that lock");
         outcome.stderr_contains("the state of lock 'job' is unknown").expect_status(69);
     }
     for args in [&["status"][..], &["status", KEY]] {
-        let shown =
-            Pty::spawn(at(&url, args).into_command()).read_until("the state of lock 'job' is unknown");
-        assert!(shown.contains("unknown (resharding)") && !shown.contains("has no lock"), "{shown}");
+        let shown = Pty::spawn(at(&url, args).into_command())
+            .read_until("the state of lock 'job' is unknown");
+        assert!(
+            shown.contains("unknown (resharding)") && !shown.contains("has no lock"),
+            "{shown}"
+        );
     }
     // A name that is only probed, as one of the lock's possible slots, does not matter.
     cluster.open_slot("new:slot:2", &cluster.servers[new]);
@@ -222,10 +239,12 @@ fn a_redirection_for_one_key_is_not_applied_to_another() {
     }
     let (source, target) =
         (&cluster.servers[cluster.initial_master_of(KEY)].redis, other_master(&cluster, KEY));
-    let [old, new]: [String; 2] = [source, &target.redis].map(|redis| redis.query(&["CLUSTER", "MYID"]));
+    let [old, new]: [String; 2] =
+        [source, &target.redis].map(|redis| redis.query(&["CLUSTER", "MYID"]));
     target.redis.send(&["CLUSTER", "SETSLOT", &cluster.slot_of(KEY), "IMPORTING", &old]);
     source.send(&["CLUSTER", "SETSLOT", &cluster.slot_of(KEY), "MIGRATING", &new]);
-    // The listing follows this lock's last run to the target. Its next request asks whether the other's counter expires.
+    // The listing follows this lock's last run to the target. Its next request asks whether the
+    // other's counter expires.
     source.send(&["DEL", "{job}b:last", "{job}b:runs"]);
     source.send(&["MIGRATE", "127.0.0.1", &target.port().to_string(), "{job}a:last", "0", "10000"]);
     let outcome = at(&url, &["status"]).finish().any_output();
@@ -238,22 +257,27 @@ fn a_listing_during_which_a_hash_slot_has_moved_is_repeated() {
         return;
     }
     let cluster = Cluster::start(0);
-    let (source, target) = (&cluster.servers[cluster.initial_master_of(KEY)], other_master(&cluster, KEY));
+    let (source, target) =
+        (&cluster.servers[cluster.initial_master_of(KEY)], other_master(&cluster, KEY));
     let mut jobs: Vec<_> = (0..5)
         .map(|n| at(&cluster.url(0), &["-k", &format!("{{{KEY}}}{n}"), "-c", SLEEPS]).spawn())
         .collect();
     for run in &mut jobs {
         run.job();
     }
-    // On a busy machine, the script below blocks the source for longer than the tests' usual node timeout.
+    // On a busy machine, the script below blocks the source for longer than the tests' usual node
+    // timeout.
     cluster.send_to_all("CONFIG SET cluster-node-timeout 600000");
-    // The source needs many slow pages for its keys, and the target only one. The tag is in a lower hash slot.
+    // The source needs many slow pages for its keys, and the target only one. The tag is in a lower
+    // hash slot.
     let fill = "for n = 1, 100000 do redis.call('SET', KEYS[1] .. n, '') end";
     source.redis.send(&["EVAL", fill, "1", "{06S}"]);
     let slow = Proxy::on_port(source);
     let port = slow.url().rsplit(':').next().expect("a port");
     source.redis.send(&["CONFIG", "SET", "cluster-announce-port", port]);
-    wait_until("all know the proxy", SOON, || cluster.all_list(|nodes| nodes.contains(&format!(":{port}@"))));
+    wait_until("all know the proxy", SOON, || {
+        cluster.all_list(|nodes| nodes.contains(&format!(":{port}@")))
+    });
     slow.set(Mode::Delay(Duration::from_millis(20)));
 
     let mut status = at(&target.tcp_url(), &["status", "--command-timeout", "60s"]).spawn();
@@ -271,7 +295,9 @@ fn move_atomically_if_possible(cluster: &Cluster, source: &Server, target: &Serv
     let (slot, id) = (cluster.slot_of(KEY), target.redis.query::<String>(&["CLUSTER", "MYID"]));
     let of_valkey = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &slot, &slot, "NODE", &id];
     let of_redis = ["CLUSTER", "MIGRATION", "IMPORT", &slot, &slot];
-    if source.redis.try_query::<()>(&of_valkey).is_err() && target.redis.try_query::<()>(&of_redis).is_err() {
+    if source.redis.try_query::<()>(&of_valkey).is_err()
+        && target.redis.try_query::<()>(&of_redis).is_err()
+    {
         eprintln!("this server has no atomic slot migration");
         cluster.open_slot(KEY, target);
         cluster.close_slot(KEY, target);

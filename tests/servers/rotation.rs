@@ -92,11 +92,13 @@ fn holder_and_waiter_reread_a_rotated_password_from_the_settings_file() {
     rotate(&server, "first");
     let file = server.dir().join("settings");
     let url = format!("{}?user=runner", server.url());
-    let settings = |password: &str| format!("REDLOCK_RUN_URL={url}\nREDLOCK_RUN_PASSWORD={password}\n");
+    let settings =
+        |password: &str| format!("REDLOCK_RUN_URL={url}\nREDLOCK_RUN_PASSWORD={password}\n");
     replace(&file, &settings("first"));
     let with_settings = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_CONFIG", &file);
-    let (run, gate) =
-        start_job(&server, |script| with_settings(&["--ttl", LEASE, "--key", KEY, "--", "sh", "-c", script]));
+    let (run, gate) = start_job(&server, |script| {
+        with_settings(&["--ttl", LEASE, "--key", KEY, "--", "sh", "-c", script])
+    });
     let mut waiter = with_settings(&["--key", KEY, "--", "echo", "mine"]).spawn();
     wait_until("the waiter is blocked", SOON, || server.waiters() == 1);
     replace(&file, &settings("second"));
@@ -130,8 +132,12 @@ fn a_holder_rereads_a_rotated_password_file_with_sentinel() {
     replace(&file, "first\n");
     let options = ["--ttl", LEASE, "--sentinel", MASTER, "--user", "runner"];
     let (run, gate) = start_job(server, |script| {
-        sh(server, &[&options[..], &["--password-file", file.to_str().expect("a path")]].concat(), script)
-            .env("REDLOCK_RUN_URL", watched.urls())
+        sh(
+            server,
+            &[&options[..], &["--password-file", file.to_str().expect("a path")]].concat(),
+            script,
+        )
+        .env("REDLOCK_RUN_URL", watched.urls())
     });
     replace(&file, "second\n");
     rotate(server, "second");

@@ -15,7 +15,8 @@ use crate::support::{Run, Server, wait_until};
 fn locking_works_over_tls() {
     let Some(files) = Certificates::make() else { return };
     let authority = files.file("ca.crt");
-    for (name, args) in [("ecdsa", &[][..]), ("rsa", &[]), ("rsa", &["--tls-protocols", "TLSv1.2"])] {
+    for (name, args) in [("ecdsa", &[][..]), ("rsa", &[]), ("rsa", &["--tls-protocols", "TLSv1.2"])]
+    {
         let (server, url) = files.server(name, args);
         assert_life_cycle(&server, |options, script| {
             sh(&server, &[&["--url", &url, "--cacert", &authority], options].concat(), script)
@@ -44,10 +45,13 @@ fn pem_files_work_after_their_line_ends_have_become_spaces_or_escapes() {
     let (server, url) = files.server("ecdsa", &["--tls-auth-clients", "yes"]);
     let read = |name| std::fs::read_to_string(files.file(name)).expect("a file");
     let run = |authorities: &str, line_end: &str| {
-        for (name, text) in [("ca", authorities), ("cert", &read("rsa.crt")), ("key", &read("rsa.key"))] {
+        for (name, text) in
+            [("ca", authorities), ("cert", &read("rsa.crt")), ("key", &read("rsa.key"))]
+        {
             std::fs::write(server.dir().join(name), text.replace('\n', line_end)).expect("a file");
         }
-        let options = ["-n", "--url", &url, "--cacert", "ca", "--cert", "cert", "--cert-key", "key"];
+        let options =
+            ["-n", "--url", &url, "--cacert", "ca", "--cert", "cert", "--cert-key", "key"];
         sh(&server, &options, "echo ran").in_dir(server.dir()).finish()
     };
     for line_end in [" ", "\\n", "\\r\\n", ""] {
@@ -74,9 +78,11 @@ fn a_certificate_in_another_form_gets_the_name_of_that_form() {
         ("base64 $CA", "base64 -d"),
         ("head -n 3 $CA", "cut off"),
     ] {
-        let convert = Run::of("sh", ["-c", &format!("{command} >other")]).env("CA", files.file("ca.crt"));
+        let convert =
+            Run::of("sh", ["-c", &format!("{command} >other")]).env("CA", files.file("ca.crt"));
         convert.in_dir(server.dir()).finish().expect_status(0);
-        let run = sh(&server, &["--url", &url, "--cacert", "other"], "echo ran").in_dir(server.dir());
+        let run =
+            sh(&server, &["--url", &url, "--cacert", "other"], "echo ran").in_dir(server.dir());
         run.finish().stderr_contains(form).expect_status(78);
     }
 }
@@ -87,16 +93,20 @@ fn the_key_of_another_certificate_is_named_as_such() {
     let (server, url) = files.server("ecdsa", &[]);
     for key in ["elsewhere.key", "rsa.key"] {
         let [ca, cert, key] = ["ca.crt", "ecdsa.crt", key].map(|name| files.file(name));
-        let outcome =
-            sh(&server, &["--url", &url, "--cacert", &ca, "--cert", &cert, "--cert-key", &key], "echo ran")
-                .finish();
+        let outcome = sh(
+            &server,
+            &["--url", &url, "--cacert", &ca, "--cert", &cert, "--cert-key", &key],
+            "echo ran",
+        )
+        .finish();
         outcome
             .stderr_contains("the private key does not belong to the client certificate")
             .expect_status(78);
     }
 }
 
-/// The TLS send buffer holds 64 KiB. A waiter names all slots in one request, which is about 100 KB here.
+/// The TLS send buffer holds 64 KiB. A waiter names all slots in one request, which is about 100 KB
+/// here.
 #[test]
 fn a_request_may_exceed_the_tls_buffer() {
     let Some(files) = Certificates::make() else { return };
@@ -167,13 +177,17 @@ fn mutual_tls_needs_a_trusted_client_certificate() {
         run(&[]).stderr_contains("the server requires a client certificate").expect_status(77);
         let client_cert = ["--cert", &files.file("rsa.crt"), "--cert-key", &files.file("rsa.key")];
         run(&client_cert).stdout("ran\n").expect_status(0);
-        let client_cert = ["--cert", &files.file("itself.crt"), "--cert-key", &files.file("itself.key")];
-        run(&client_cert).stderr_contains("the server rejected the TLS connection").expect_status(77);
+        let client_cert =
+            ["--cert", &files.file("itself.crt"), "--cert-key", &files.file("itself.key")];
+        run(&client_cert)
+            .stderr_contains("the server rejected the TLS connection")
+            .expect_status(77);
         assert!(!server.redis.exists(KEY));
     }
 }
 
-/// These errors are permanent, so the run must fail at once instead of waiting as it does in an outage.
+/// These errors are permanent, so the run must fail at once instead of waiting as it does in an
+/// outage.
 #[test]
 fn each_certificate_error_has_its_own_message() {
     let Some(files) = Certificates::make() else {
@@ -207,7 +221,8 @@ fn tls_on_one_side_only_gets_a_hint_with_the_right_scheme() {
 
     let server = Server::start_on_port(&[]);
     let url = server.tcp_url().replace("redis", "rediss");
-    let options = ["-n", "--command-timeout", "500ms", "--url", &url, "--cacert", &files.file("ca.crt")];
+    let options =
+        ["-n", "--command-timeout", "500ms", "--url", &url, "--cacert", &files.file("ca.crt")];
     let outcome = sh(&server, &options, "echo ran").finish();
     outcome.stderr_contains("write redis:// instead of rediss://").expect_status(69);
 }
@@ -231,7 +246,8 @@ fn invalid_tls_files_and_options_exit_78_with_the_reason() {
         return;
     };
     let run = |url: &str, options: &[&str]| {
-        Run::without_url([&["-n", "--key", KEY, "--url", url], options, &["true"]].concat()).finish()
+        Run::without_url([&["-n", "--key", KEY, "--url", url], options, &["true"]].concat())
+            .finish()
     };
     let (tls, plain) = ("rediss://127.0.0.1:1", "redis://127.0.0.1:1");
     let (cert, key) = (files.file("rsa.crt"), files.file("rsa.key"));
@@ -254,8 +270,12 @@ fn a_failed_handshake_names_each_of_its_causes() {
     let cbc = ["--tls-protocols", "TLSv1.2", "--tls-ciphers", "ECDHE-RSA-AES128-SHA256"];
     for (name, args) in [("p521", &[][..]), ("rsa", &cbc)] {
         let (server, url) = files.server(name, args);
-        let outcome = sh(&server, &["--url", &url, "--cacert", &files.file("ca.crt")], "true").finish();
-        outcome.stderr_contains("no cipher or key type in common").stderr_contains("P-521").expect_status(77);
+        let outcome =
+            sh(&server, &["--url", &url, "--cacert", &files.file("ca.crt")], "true").finish();
+        outcome
+            .stderr_contains("no cipher or key type in common")
+            .stderr_contains("P-521")
+            .expect_status(77);
     }
 }
 
@@ -266,18 +286,24 @@ fn a_certificate_with_only_a_cn_gets_a_hint_that_works() {
     };
     files.add("localhost", "P-256", "basicConstraints=CA:FALSE");
     let (server, url) = files.server("localhost", &[]);
-    let run = |file| sh(&server, &["--url", &url, "--cacert", &files.file(file)], "echo ran").finish();
+    let run =
+        |file| sh(&server, &["--url", &url, "--cacert", &files.file(file)], "echo ran").finish();
     run("ca.crt").stderr_contains("hint: copy that certificate from the server").expect_status(77);
     run("localhost.crt").stdout("ran\n").expect_status(0);
 }
 
-/// Three masters with TLS, each with the certificate and the options that `setup` gives for its number. Returns them
-/// with the port of the first.
-fn tls_cluster(files: &Certificates, setup: impl Fn(usize) -> (String, String)) -> (Cluster, String) {
+/// Three masters with TLS, each with the certificate and the options that `setup` gives for its
+/// number. Returns them with the port of the first.
+fn tls_cluster(
+    files: &Certificates,
+    setup: impl Fn(usize) -> (String, String),
+) -> (Cluster, String) {
     let start = |number| {
         let ((certificate, options), bus) = (setup(number), free_port().to_string());
-        let line = format!("--cluster-enabled yes --tls-cluster yes --cluster-port {bus} {options}");
-        let (server, url) = files.server(&certificate, &line.split_whitespace().collect::<Vec<_>>());
+        let line =
+            format!("--cluster-enabled yes --tls-cluster yes --cluster-port {bus} {options}");
+        let (server, url) =
+            files.server(&certificate, &line.split_whitespace().collect::<Vec<_>>());
         let port = url.rsplit(':').next().expect("a port").to_owned();
         (server, ["127.0.0.1".to_owned(), port, bus])
     };
@@ -285,11 +311,14 @@ fn tls_cluster(files: &Certificates, setup: impl Fn(usize) -> (String, String)) 
     (Cluster::join(servers, &addresses), addresses[0][1].clone())
 }
 
-/// Runs a job on the second master, lists it, and has it outlive the first master, whose `url` is the only one given.
+/// Runs a job on the second master, lists it, and has it outlive the first master, whose `url` is
+/// the only one given.
 fn assert_all_masters_are_trusted(files: &Certificates, mut cluster: Cluster, url: &str) {
     cluster.send_to_all("CONFIG SET cluster-require-full-coverage no");
     let on = |args: &[&str]| {
-        Run::without_url(args).env("REDLOCK_RUN_URL", url).env("REDLOCK_RUN_CACERT", files.file("ca.crt"))
+        Run::without_url(args)
+            .env("REDLOCK_RUN_URL", url)
+            .env("REDLOCK_RUN_CACERT", files.file("ca.crt"))
     };
     let key = cluster.key_on(1);
     let mut holder = on(&["--ttl", "4s", "--key", &key, "--", "sh", "-c", SLEEPS]).spawn();
@@ -307,8 +336,9 @@ fn the_servers_of_a_cluster_may_have_certificates_for_their_announced_names() {
         let (cluster, port) = tls_cluster(&files, |number| {
             let name = format!("node{number}.test");
             files.add(&name, "P-256", &format!("subjectAltName=DNS:{name}"));
-            let options =
-                format!("--cluster-announce-hostname {name} --cluster-preferred-endpoint-type hostname");
+            let options = format!(
+                "--cluster-announce-hostname {name} --cluster-preferred-endpoint-type hostname"
+            );
             (name, options)
         });
         wait_until("each server knows all names", SOON, || {
@@ -325,8 +355,13 @@ fn the_servers_of_a_cluster_may_share_the_certificate_of_the_configured_name() {
     let Some(files) = Certificates::make().filter(|_| has("name its cluster port")) else { return };
     with_hosts("127.0.0.1 redis.example other.example\n", || {
         let (cluster, port) = tls_cluster(&files, |_| ("elsewhere".to_owned(), String::new()));
-        let other =
-            ["status", "--url", &format!("rediss://other.example:{port}"), "--cacert", &files.file("ca.crt")];
+        let other = [
+            "status",
+            "--url",
+            &format!("rediss://other.example:{port}"),
+            "--cacert",
+            &files.file("ca.crt"),
+        ];
         Run::without_url(other).finish().stderr_contains("is for redis.example").expect_status(77);
         assert_all_masters_are_trusted(&files, cluster, &format!("rediss://redis.example:{port}"));
     });

@@ -34,7 +34,10 @@ fn a_listing_leaves_out_what_the_user_may_not_read_and_says_so_only_on_a_termina
     let listed = as_viewer(&server, &["status"]).finish();
     listed.check(listed.stdout_text().lines().count() == 1, "one lock");
     listed.stdout_contains("jobs:a\tfree\texit 1").expect_status(0);
-    as_viewer(&server, &["status", "--failed"]).finish().stdout_contains("jobs:a: last run").expect_status(1);
+    as_viewer(&server, &["status", "--failed"])
+        .finish()
+        .stdout_contains("jobs:a: last run")
+        .expect_status(1);
     as_viewer(&server, &["status", "--metrics"])
         .finish()
         .stdout_contains("{lock=\"jobs:a\"}")
@@ -43,9 +46,13 @@ fn a_listing_leaves_out_what_the_user_may_not_read_and_says_so_only_on_a_termina
     terminal.read_until("jobs:a");
     terminal.read_until("left out 301 names that look like locks");
     let scripts: String = server.redis.query(&["INFO", "commandstats"]);
-    let refused = scripts.lines().find(|line| line.starts_with("cmdstat_eval_ro:")).expect("a line");
+    let refused =
+        scripts.lines().find(|line| line.starts_with("cmdstat_eval_ro:")).expect("a line");
     let refused = refused.split("rejected_calls=").nth(1).and_then(|rest| rest.split(',').next());
-    assert!(refused.is_some_and(|count| count.len() < 3), "no script for each foreign key: {refused:?}");
+    assert!(
+        refused.is_some_and(|count| count.len() < 3),
+        "no script for each foreign key: {refused:?}"
+    );
 }
 
 #[test]
@@ -55,22 +62,35 @@ fn a_refusal_still_exits_77_where_leaving_out_would_hide_a_job() {
         as_viewer(&server, args).finish().stderr_contains("%R~user:1 ").expect_status(77);
     }
     let nothing = as_viewer(&server, &["status", "--failed", "user:*"]).finish();
-    nothing.check(!nothing.stderr_text().contains("ACL SETUSER"), "no offer of another application's data");
+    nothing.check(
+        !nothing.stderr_text().contains("ACL SETUSER"),
+        "no offer of another application's data",
+    );
     nothing.stderr_contains("'user:1', which is named like a lock").expect_status(77);
     let one_of_two = as_viewer(&server, &["status", "--failed", "jobs:*", "user:*"]).finish();
-    one_of_two.any_output().stderr_contains("'user:1', which is named like a lock").expect_status(77);
+    one_of_two
+        .any_output()
+        .stderr_contains("'user:1', which is named like a lock")
+        .expect_status(77);
     server.redis.send(&["ACL", "SETUSER", "viewer", "resetkeys", "%R~jobs:a"]);
-    as_viewer(&server, &["status", "--failed"]).finish().stderr_contains("%R~jobs:a:* ").expect_status(77);
+    as_viewer(&server, &["status", "--failed"])
+        .finish()
+        .stderr_contains("%R~jobs:a:* ")
+        .expect_status(77);
 }
 
 #[test]
 fn a_pattern_that_matches_refused_keys_changes_nothing_and_offers_no_access_to_them() {
     let Some(server) = shared_server(2) else { return };
     server.redis.send(&["ACL", "SETUSER", "viewer", "~jobs:*", "+@all"]);
-    for subcommand in [&["pause", "*"][..], &["forget", "*"], &["acquire", "-n", "--ttl", "1m", "*"]] {
+    for subcommand in
+        [&["pause", "*"][..], &["forget", "*"], &["acquire", "-n", "--ttl", "1m", "*"]]
+    {
         let outcome = as_viewer(&server, subcommand).finish();
-        outcome
-            .check(!outcome.stderr_text().contains("ACL SETUSER"), "no offer of another application's data");
+        outcome.check(
+            !outcome.stderr_text().contains("ACL SETUSER"),
+            "no offer of another application's data",
+        );
         outcome.stderr_contains("2 names that look like locks, such as 'user:1'").expect_status(77);
         assert!(!server.redis.exists("jobs:a") && server.redis.exists("jobs:a:last"));
     }

@@ -1,4 +1,5 @@
-//! A job that only takes time. It also plays the guard, and so ends on time even while its run is frozen.
+//! A job that only takes time. It also plays the guard, and so ends on time even while its run is
+//! frozen.
 
 use crate::kernel::{current_process, now};
 use crate::rules::history;
@@ -34,7 +35,12 @@ impl Job {
         if let Some(starts) = self.starts {
             starts(held);
         }
-        Running { shared, exits: now() + self.lasts, cleans_up: self.cleans_up, reason: JobEndReason::Itself }
+        Running {
+            shared,
+            exits: now() + self.lasts,
+            cleans_up: self.cleans_up,
+            reason: JobEndReason::Itself,
+        }
     }
 }
 
@@ -56,8 +62,11 @@ impl RunningJob for Running {
             }
             if now() >= ends {
                 story::tell(|| format!("p{}'s job has ended", current_process()));
-                let status =
-                    if ends < self.exits { JobStatus::Killed(libc::SIGKILL) } else { JobStatus::Exited(0) };
+                let status = if ends < self.exits {
+                    JobStatus::Killed(libc::SIGKILL)
+                } else {
+                    JobStatus::Exited(0)
+                };
                 return JobEvent::Over(JobEnd {
                     reason: self.reason,
                     status: Some(status),

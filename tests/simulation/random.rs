@@ -1,4 +1,5 @@
-//! The only source of chance. One thread runs at a time, so the order of the draws follows from the seed.
+//! The only source of chance. One thread runs at a time, so the order of the draws follows from the
+//! seed.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What has happened: as text for a reader, and as a hash that shows whether a seed replays exactly.
+//! What has happened: as text for a reader, and as a hash that shows whether a seed replays
+//! exactly.
 
 use crate::kernel;
 use std::fmt::Write;

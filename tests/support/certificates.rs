@@ -39,10 +39,15 @@ signed elsewhere DNS:redis.example 30 -newkey ec -pkeyopt ec_paramgen_curve:P-25
 signed expired IP:127.0.0.1 -1 -newkey ec -pkeyopt ec_paramgen_curve:P-256
 "#;
 
-/// The name and content of each file. All tests get copies of the same, since they are slow to make.
+/// The name and content of each file. All tests get copies of the same, since they are slow to
+/// make.
 fn generate() -> Vec<(OsString, Vec<u8>)> {
     let dir = super::scratch::dir();
-    let output = Command::new("sh").args(["-c", GENERATE]).current_dir(dir.path()).output().expect("a shell");
+    let output = Command::new("sh")
+        .args(["-c", GENERATE])
+        .current_dir(dir.path())
+        .output()
+        .expect("a shell");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let files = fs::read_dir(dir.path()).expect("the directory").map(|file| file.expect("a file"));
     files.map(|file| (file.file_name(), fs::read(file.path()).expect("its content"))).collect()
@@ -52,11 +57,13 @@ fn generate() -> Vec<(OsString, Vec<u8>)> {
 pub(crate) struct Certificates(TempDir);
 
 impl Certificates {
-    /// Writes the files. Without openssl(1), or if the server has no TLS, reports the test as skipped.
+    /// Writes the files. Without openssl(1), or if the server has no TLS, reports the test as
+    /// skipped.
     pub(crate) fn make() -> Option<Self> {
         static FILES: LazyLock<Vec<(OsString, Vec<u8>)>> = LazyLock::new(generate);
         static HAS_TLS: LazyLock<bool> = LazyLock::new(|| {
-            let settings = Server::start().redis.try_query::<Vec<String>>(&["CONFIG", "GET", "tls-port"]);
+            let settings =
+                Server::start().redis.try_query::<Vec<String>>(&["CONFIG", "GET", "tls-port"]);
             settings.is_ok_and(|settings| !settings.is_empty())
         });
         tools::find("openssl")?;
@@ -66,7 +73,11 @@ impl Certificates {
         }
         let dir = super::scratch::dir();
         for (name, bytes) in FILES.iter() {
-            let file = File::options().write(true).create_new(true).mode(0o600).open(dir.path().join(name));
+            let file = File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(dir.path().join(name));
             file.and_then(|mut file| file.write_all(bytes)).expect("a file");
         }
         Some(Self(dir))
@@ -78,8 +89,10 @@ impl Certificates {
             openssl req -new -newkey ec -pkeyopt "ec_paramgen_curve:$2" -nodes -keyout "$1.key" -subj "/CN=$1" |
             openssl x509 -req -CA ca.crt -CAkey ca.key -out "$1.crt" -days 30 -extfile "$1.ext""#;
         let mut shell = Command::new("sh");
-        let output =
-            shell.args(["-c", script, "sh", name, curve, extension]).current_dir(self.0.path()).output();
+        let output = shell
+            .args(["-c", script, "sh", name, curve, extension])
+            .current_dir(self.0.path())
+            .output();
         assert!(output.expect("a shell").status.success(), "no certificate {name}");
     }
 

@@ -37,10 +37,14 @@ impl Client {
     }
 
     /// Sends one command and returns the reply, errors included.
-    pub(crate) fn try_query<T: FromRedisValue>(&self, words: &[impl ToRedisArgs]) -> RedisResult<T> {
+    pub(crate) fn try_query<T: FromRedisValue>(
+        &self,
+        words: &[impl ToRedisArgs],
+    ) -> RedisResult<T> {
         let query = || redis::Cmd::new().arg(words).query(&mut self.connect()?);
-        // Retry on EINTR, which a socket with a timeout can get from another test's SIGCHLD. That signal normally goes to
-        // the thread that started the child, but to any thread while that one blocks signals to spawn.
+        // Retry on EINTR, which a socket with a timeout can get from another test's SIGCHLD. That
+        // signal normally goes to the thread that started the child, but to any thread while that
+        // one blocks signals to spawn.
         loop {
             match query() {
                 Err(error) if error.to_string().contains("Interrupted system call") => {}
@@ -79,8 +83,9 @@ impl Client {
         self.query(&["PTTL", key])
     }
 
-    /// How often the server has executed the command `name`. A script counts as `eval`, and the commands
-    /// inside it count too: to count clients' requests, choose a command that no script uses.
+    /// How often the server has executed the command `name`. A script counts as `eval`, and the
+    /// commands inside it count too: to count clients' requests, choose a command that no script
+    /// uses.
     #[track_caller]
     pub(crate) fn calls(&self, name: &str) -> u64 {
         let info: String = self.query(&["INFO", "commandstats"]);

@@ -24,14 +24,15 @@ impl Cluster {
         Self::join(servers, &addresses)
     }
 
-    /// Joins `servers` into a cluster: three masters, then their replicas in the same order. `addresses` has
-    /// the host, port and bus port of each.
+    /// Joins `servers` into a cluster: three masters, then their replicas in the same order.
+    /// `addresses` has the host, port and bus port of each.
     pub(crate) fn join(servers: Vec<Server>, addresses: &[[String; 3]]) -> Self {
         let replicas = servers.len() - 3;
         let first = &servers[0];
         for (server, slots) in servers.iter().zip(SLOTS.windows(2)) {
             let slots = (slots[0]..slots[1]).map(|slot| slot.to_string());
-            let words: Vec<_> = ["CLUSTER", "ADDSLOTS"].map(str::to_owned).into_iter().chain(slots).collect();
+            let words: Vec<_> =
+                ["CLUSTER", "ADDSLOTS"].map(str::to_owned).into_iter().chain(slots).collect();
             server.redis.query::<()>(&words);
         }
         for [host, port, bus] in &addresses[1..] {
@@ -48,7 +49,8 @@ impl Cluster {
                     .query::<String>(&["INFO"])
                     .contains("master_link_status:up")
             });
-            // A replica counts for locks only once it has acknowledged a write, which may take a second.
+            // A replica counts for locks only once it has acknowledged a write, which may take a
+            // second.
             let master = &cluster.servers[replica].redis;
             master.send(&["FLUSHALL"]);
             wait_until("the replica has acknowledged a write", SOON, || {
@@ -86,7 +88,9 @@ impl Cluster {
 
     /// Sends the words of `line` to each server.
     pub(crate) fn send_to_all(&self, line: &str) {
-        self.servers.iter().for_each(|server| server.redis.send(&line.split(' ').collect::<Vec<_>>()));
+        self.servers
+            .iter()
+            .for_each(|server| server.redis.send(&line.split(' ').collect::<Vec<_>>()));
     }
 
     /// A key of the master at `index`.
@@ -112,15 +116,18 @@ impl Cluster {
         self.close_slot(key, &self.servers[index]);
     }
 
-    /// Moves all keys in the slot of `key` from their first master to `target`, and leaves the slot open.
+    /// Moves all keys in the slot of `key` from their first master to `target`, and leaves the slot
+    /// open.
     pub(crate) fn open_slot(&self, key: &str, target: &Server) {
         let (from, slot) = (&self.servers[self.initial_master_of(key)].redis, self.slot_of(key));
-        let [old, new]: [String; 2] = [from, &target.redis].map(|redis| redis.query(&["CLUSTER", "MYID"]));
+        let [old, new]: [String; 2] =
+            [from, &target.redis].map(|redis| redis.query(&["CLUSTER", "MYID"]));
         target.redis.send(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &old]);
         from.send(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &new]);
         let keys: Vec<String> = from.query(&["CLUSTER", "GETKEYSINSLOT", &slot, "1000"]);
         let migrate =
-            ["MIGRATE", "127.0.0.1", &target.port().to_string(), "", "0", "10000", "KEYS"].map(str::to_owned);
+            ["MIGRATE", "127.0.0.1", &target.port().to_string(), "", "0", "10000", "KEYS"]
+                .map(str::to_owned);
         from.query::<()>(&[&migrate[..], &keys].concat());
     }
 
@@ -142,13 +149,17 @@ impl Cluster {
         new.redis.send(&["CLUSTER", "MEET", &host, &port, &bus]);
         self.servers.push(new);
         self.wait_until_ready();
-        wait_until("all handshakes are over", SOON, || self.all_list(|nodes| !nodes.contains("handshake")));
+        wait_until("all handshakes are over", SOON, || {
+            self.all_list(|nodes| !nodes.contains("handshake"))
+        });
         self.servers.len() - 1
     }
 
     /// Whether `holds` is true of each server's reply to `CLUSTER NODES`.
     pub(crate) fn all_list(&self, holds: impl Fn(&str) -> bool) -> bool {
-        self.servers.iter().all(|server| holds(&server.redis.query::<String>(&["CLUSTER", "NODES"])))
+        self.servers
+            .iter()
+            .all(|server| holds(&server.redis.query::<String>(&["CLUSTER", "NODES"])))
     }
 
     /// Every key that any master has.
@@ -170,8 +181,8 @@ fn start() -> Server {
 }
 
 fn start_with(options: &[&str]) -> Server {
-    // The node timeout is long enough for a busy machine, and the validity factor lets a replica take over however far
-    // it lags.
+    // The node timeout is long enough for a busy machine, and the validity factor lets a replica
+    // take over however far it lags.
     let failover = ["--cluster-node-timeout", "3000", "--cluster-replica-validity-factor", "0"];
     let replicas = ["--cluster-migration-barrier", "9"];
     Server::start_in_cluster(&[&failover[..], &SYNCS_AT_ONCE, &replicas, options].concat())

@@ -1,4 +1,5 @@
-//! A private redis-server that reads a config file, so that `CONFIG REWRITE` decides how it starts again.
+//! A private redis-server that reads a config file, so that `CONFIG REWRITE` decides how it starts
+//! again.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,7 +12,8 @@ use super::flavour::program;
 use super::server::dying_with_this_thread;
 use super::wait::{SOON, wait_until};
 
-/// Settings that it is not given have the server's defaults, so it writes a snapshot when it is shut down.
+/// Settings that it is not given have the server's defaults, so it writes a snapshot when it is
+/// shut down.
 pub(crate) struct ConfiguredServer {
     /// A client for the test's own queries.
     pub(crate) redis: Client,
@@ -43,7 +45,9 @@ impl ConfiguredServer {
     pub(crate) fn shut_down(&mut self) {
         // There is no reply.
         let _ = self.redis.try_query::<()>(&["SHUTDOWN"]);
-        wait_until("the server has exited", SOON, || self.child.try_wait().expect("our child").is_some());
+        wait_until("the server has exited", SOON, || {
+            self.child.try_wait().expect("our child").is_some()
+        });
     }
 
     pub(crate) fn kill(&mut self) {
@@ -62,7 +66,9 @@ impl ConfiguredServer {
     }
 
     fn wait_until_ready(&self) {
-        wait_until("the server is ready", SOON, || self.redis.try_query::<String>(&["PING"]).is_ok());
+        wait_until("the server is ready", SOON, || {
+            self.redis.try_query::<String>(&["PING"]).is_ok()
+        });
     }
 }
 

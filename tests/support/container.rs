@@ -23,7 +23,8 @@ pub(crate) fn possible() -> bool {
     possible
 }
 
-/// A run of `command` as PID 1, with `server` as its Redis. `unshare` waits for it and exits with its status.
+/// A run of `command` as PID 1, with `server` as its Redis. `unshare` waits for it and exits with
+/// its status.
 pub(crate) fn init(server: &Server, command: &[&str]) -> Run {
     let args = UNSHARE.iter().chain(command);
     Run::of("unshare", args).env("REDLOCK_RUN_URL", server.url())

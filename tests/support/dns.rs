@@ -20,8 +20,9 @@ pub(crate) const SLOW_NAME: &str = "redis.test";
 /// A name server that never answers, and the one that is asked three seconds later.
 const RESOLV_CONF: &str = "nameserver 127.0.0.2\nnameserver 127.0.0.3\noptions timeout:3\n";
 
-/// Runs `body` in a network namespace in which [`SLOW_NAME`] resolves, or reports the test as skipped.
-/// Processes that `body` starts inherit the namespace, but can still reach unix sockets outside it.
+/// Runs `body` in a network namespace in which [`SLOW_NAME`] resolves, or reports the test as
+/// skipped. Processes that `body` starts inherit the namespace, but can still reach unix sockets
+/// outside it.
 pub(crate) fn with_slow_name(body: impl FnOnce() + Send) {
     in_namespace(Network::enter, body);
 }
@@ -77,7 +78,8 @@ impl Network {
     }
 }
 
-/// Bind-mounts a file containing `text` over `path`, for this thread and the processes that it starts.
+/// Bind-mounts a file containing `text` over `path`, for this thread and the processes that it
+/// starts.
 fn mount_over(path: &str, text: &str, files: &Path) -> io::Result<()> {
     let file = files.join(Path::new(path).file_name().expect("a file's path"));
     fs::write(&file, text)?;

@@ -1,6 +1,7 @@
-//! Programs that tests download from conda-forge (with micromamba) and Debian, cached under the target
-//! directory. If a download is not available, the tests that need it are skipped. A download is tried only once,
-//! with a short timeout, so that the tests are skipped quickly without a network.
+//! Programs that tests download from conda-forge (with micromamba) and Debian, cached under the
+//! target directory. If a download is not available, the tests that need it are skipped. A download
+//! is tried only once, with a short timeout, so that the tests are skipped quickly without a
+//! network.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-/// The servers that `REDIS_SERVER=borrowed:NAME` can select: the oldest supported Redis, the newest, and Valkey.
+/// The servers that `REDIS_SERVER=borrowed:NAME` can select: the oldest supported Redis, the
+/// newest, and Valkey.
 pub(crate) const SERVERS: [&str; 3] = ["redis-6.2", "redis-8.8", "valkey-9.0"];
 
 /// The path of one of [`SERVERS`]. If it is not available, reports the test as skipped.
@@ -24,9 +26,22 @@ pub(crate) fn server(name: &str) -> Option<PathBuf> {
     let works = || succeeds(Command::new(&server).arg("--version"));
     let install = || {
         let mut micromamba = Command::new("micromamba");
-        micromamba.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--root-prefix"]);
-        micromamba.arg(self::home("packages")).arg("--prefix").arg(&home).arg(format!("{program}={version}"));
-        succeeds(micromamba.env("MAMBA_MAX_RETRIES", "0").env("MAMBA_REMOTE_CONNECT_TIMEOUT_SECS", "5"))
+        micromamba.args([
+            "create",
+            "--yes",
+            "--quiet",
+            "--channel",
+            "conda-forge",
+            "--root-prefix",
+        ]);
+        micromamba
+            .arg(self::home("packages"))
+            .arg("--prefix")
+            .arg(&home)
+            .arg(format!("{program}={version}"));
+        succeeds(
+            micromamba.env("MAMBA_MAX_RETRIES", "0").env("MAMBA_REMOTE_CONNECT_TIMEOUT_SECS", "5"),
+        )
     };
     let found = once(&home, works, install);
     if !found {
@@ -43,7 +58,11 @@ pub(crate) fn cron() -> Option<PathBuf> {
 /// The path of Prometheus's promtool. If it is not available, reports the test as skipped.
 pub(crate) fn promtool() -> Option<PathBuf> {
     let is_installed = succeeds(Command::new("promtool").arg("--version"));
-    if is_installed { Some("promtool".into()) } else { from_debian("prometheus", "usr/bin/promtool") }
+    if is_installed {
+        Some("promtool".into())
+    } else {
+        from_debian("prometheus", "usr/bin/promtool")
+    }
 }
 
 /// The path of Lua 5.4. If it is not available, reports the test as skipped.
@@ -52,7 +71,8 @@ pub(crate) fn lua_5_4() -> Option<PathBuf> {
     if is_installed { Some("lua5.4".into()) } else { from_debian("lua5.4", "usr/bin/lua5.4") }
 }
 
-/// A program of a Debian package. The package is only unpacked, because installing it would start its daemon.
+/// A program of a Debian package. The package is only unpacked, because installing it would start
+/// its daemon.
 fn from_debian(package: &str, program: &str) -> Option<PathBuf> {
     let home = home(package);
     let program = home.join(program);
@@ -73,8 +93,8 @@ pub(crate) fn home(name: &str) -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(name)
 }
 
-/// Runs `make` unless the installation in `home` works already, and returns whether it works. A file lock
-/// keeps two test processes from installing at the same time.
+/// Runs `make` unless the installation in `home` works already, and returns whether it works. A
+/// file lock keeps two test processes from installing at the same time.
 pub(crate) fn once(home: &Path, works: impl Fn() -> bool, make: impl FnOnce() -> bool) -> bool {
     static TRIED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let is_first_try = || TRIED.lock().expect("not poisoned").insert(home.to_owned());

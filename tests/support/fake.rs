@@ -1,5 +1,5 @@
-//! A server that sends one fixed reply to every command. It simulates states of Redis that a test cannot
-//! cause, and servers that are not Redis.
+//! A server that sends one fixed reply to every command. It simulates states of Redis that a test
+//! cannot cause, and servers that are not Redis.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};

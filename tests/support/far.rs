@@ -1,4 +1,5 @@
-//! A Redis that is far away: a proxy that delays replies without slowing their flow, and counts round trips.
+//! A Redis that is far away: a proxy that delays replies without slowing their flow, and counts
+//! round trips.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr};
@@ -22,7 +23,8 @@ pub(crate) struct Far {
 
 #[derive(Default)]
 struct Trips {
-    /// The longest chain of requests of which each was sent after the reply to the one before had arrived.
+    /// The longest chain of requests of which each was sent after the reply to the one before had
+    /// arrived.
     answered: AtomicUsize,
     /// How many of those [`Far::round_trips`] has told of.
     told: AtomicUsize,
@@ -37,7 +39,8 @@ impl Far {
         Self::from_all(&[server])
     }
 
-    /// Listens beside each socket. Requests that go to several of the `servers` at once are one round trip.
+    /// Listens beside each socket. Requests that go to several of the `servers` at once are one
+    /// round trip.
     pub(crate) fn from_all(servers: &[impl AsRef<Path>]) -> Self {
         Self::serve(servers, |server| {
             SockAddr::unix(server.with_file_name("far.sock")).expect("a short path")
@@ -52,7 +55,8 @@ impl Far {
     fn serve(servers: &[impl AsRef<Path>], address_for: fn(&Path) -> SockAddr) -> Self {
         let trips = Arc::<Trips>::default();
         let listen = |server: &Path| {
-            let (address, server) = (address_for(server), SockAddr::unix(server).expect("a short path"));
+            let (address, server) =
+                (address_for(server), SockAddr::unix(server).expect("a short path"));
             let (listener, trips) = (socket_for(&address), Arc::clone(&trips));
             listener.bind(&address).and_then(|()| listener.listen(128)).expect("a free address");
             let port = listener.local_addr().expect("an address").as_socket();
@@ -67,7 +71,8 @@ impl Far {
             let path = address.as_pathname().map(|path| path.display().to_string());
             path.or(port.map(|port| format!("redis://{port}"))).expect("a path or a port")
         };
-        let url = servers.iter().map(|server| listen(server.as_ref())).collect::<Vec<_>>().join(" ");
+        let url =
+            servers.iter().map(|server| listen(server.as_ref())).collect::<Vec<_>>().join(" ");
         Self { url, trips }
     }
 
@@ -125,7 +130,11 @@ fn connect(mut client: Socket, mut server: Socket, trips: Arc<Trips>) {
     spawn(move || {
         let mut buffer = vec![0; 1 << 20];
         while let Ok(length @ 1..) = from_server.read(&mut buffer) {
-            let _ = sender.send((Instant::now() + ROUND_TRIP, asked.load(SeqCst), buffer[..length].to_vec()));
+            let _ = sender.send((
+                Instant::now() + ROUND_TRIP,
+                asked.load(SeqCst),
+                buffer[..length].to_vec(),
+            ));
         }
     });
     spawn(move || {

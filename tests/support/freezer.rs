@@ -11,8 +11,8 @@ use super::wait::{SOON, wait_until};
 
 const ROOT: &str = "/sys/fs/cgroup/freezer";
 
-/// A private control group. Declare it after the run, so that it is dropped first: its processes must be
-/// thawed before they can be killed.
+/// A private control group. Declare it after the run, so that it is dropped first: its processes
+/// must be thawed before they can be killed.
 pub(crate) struct Freezer {
     dir: PathBuf,
 }
@@ -41,7 +41,8 @@ impl Freezer {
     pub(crate) fn freeze(&self) {
         self.set("FROZEN").expect("a freezer");
         wait_until("the control group is frozen", SOON, || {
-            fs::read_to_string(self.dir.join("freezer.state")).is_ok_and(|state| state.trim() == "FROZEN")
+            fs::read_to_string(self.dir.join("freezer.state"))
+                .is_ok_and(|state| state.trim() == "FROZEN")
         });
     }
 
@@ -57,7 +58,8 @@ impl Freezer {
 impl Drop for Freezer {
     fn drop(&mut self) {
         self.thaw();
-        // Only an empty group can be removed, so move the remaining processes out, even if they are about to die.
+        // Only an empty group can be removed, so move the remaining processes out, even if they are
+        // about to die.
         let gone = || {
             let inside = fs::read_to_string(self.dir.join("cgroup.procs")).unwrap_or_default();
             for pid in inside.lines() {

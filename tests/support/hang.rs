@@ -45,8 +45,8 @@ impl Hung {
         hung
     }
 
-    /// Whether the process was killed. The kernel notifies the tracer before the parent, so the parent sees
-    /// the death only after this has returned true.
+    /// Whether the process was killed. The kernel notifies the tracer before the parent, so the
+    /// parent sees the death only after this has returned true.
     pub(crate) fn was_killed(&self) -> bool {
         self.changed() && Process::find(self.pid).is_none_or(|process| process.state() != 't')
     }
@@ -54,7 +54,8 @@ impl Hung {
     fn changed(&self) -> bool {
         let mut status = 0;
         // SAFETY: `status` outlives the call. Only this thread's tracee is waited for.
-        let found = unsafe { libc::waitpid(self.pid, &raw mut status, libc::WNOHANG | libc::__WALL) };
+        let found =
+            unsafe { libc::waitpid(self.pid, &raw mut status, libc::WNOHANG | libc::__WALL) };
         found == self.pid
     }
 }
@@ -62,7 +63,14 @@ impl Hung {
 impl Drop for Hung {
     fn drop(&mut self) {
         // SAFETY: no memory is touched. If the process is gone, the call fails harmlessly.
-        unsafe { libc::ptrace(libc::PTRACE_DETACH, self.pid, ptr::null_mut::<u8>(), ptr::null_mut::<u8>()) };
+        unsafe {
+            libc::ptrace(
+                libc::PTRACE_DETACH,
+                self.pid,
+                ptr::null_mut::<u8>(),
+                ptr::null_mut::<u8>(),
+            )
+        };
     }
 }
 

@@ -13,8 +13,9 @@ nix::ioctl_write_ptr_bad!(set_interface_flags, libc::SIOCSIFFLAGS, libc::ifreq);
 /// Whether tests can create network namespaces. If not, reports the test as skipped.
 pub(crate) fn possible() -> bool {
     static POSSIBLE: OnceLock<bool> = OnceLock::new();
-    let possible = *POSSIBLE
-        .get_or_init(|| thread::spawn(enter_new_network).join().is_ok_and(|entered| entered.is_ok()));
+    let possible = *POSSIBLE.get_or_init(|| {
+        thread::spawn(enter_new_network).join().is_ok_and(|entered| entered.is_ok())
+    });
     if !possible {
         super::skip("only root (also `unshare --map-root-user`) can make a network here");
     }
@@ -30,7 +31,8 @@ pub(crate) fn on_another_host<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     super::lanes::on_another_thread(in_namespace)
 }
 
-/// Moves this thread, and processes that it starts later, into a new network namespace with only a loopback interface.
+/// Moves this thread, and processes that it starts later, into a new network namespace with only a
+/// loopback interface.
 fn enter_new_network() -> io::Result<()> {
     // SAFETY: the call takes no pointers and affects only this thread.
     if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {

@@ -1,5 +1,6 @@
-//! A working directory for a test's jobs. It identifies a job's processes even if they are reparented, start
-//! a new session or clear their environment. They are all killed when the test ends.
+//! A working directory for a test's jobs. It identifies a job's processes even if they are
+//! reparented, start a new session or clear their environment. They are all killed when the test
+//! ends.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -15,7 +16,8 @@ use super::wait::{SOON, wait_for, wait_until};
 const WRAPPER_AND_GUARD: [&str; 2] = ["redlock-run", GUARD];
 const GUARD: &str = "redlock-guard";
 
-/// A directory and the processes that run in it. Declare it before the run, so that it is dropped last.
+/// A directory and the processes that run in it. Declare it before the run, so that it is dropped
+/// last.
 pub(crate) struct JobDir {
     dir: TempDir,
 }
@@ -67,8 +69,9 @@ impl JobDir {
 
     /// The live processes in the directory that are called `name` and have completed their exec.
     pub(crate) fn named(&self, name: &str) -> Vec<Process> {
-        let has_name =
-            |process: &Process| proc::name(process.pid).as_deref() == Some(name) && process.has_executed();
+        let has_name = |process: &Process| {
+            proc::name(process.pid).as_deref() == Some(name) && process.has_executed()
+        };
         self.processes().into_iter().filter(has_name).collect()
     }
 
@@ -122,11 +125,13 @@ pub(crate) fn guard_of(wrapper: &Process) -> Process {
 
 /// Whether the wrapper is waiting for its job to end: it has a timerfd and is asleep.
 pub(crate) fn supervises(wrapper: &Process) -> bool {
-    let has_timer = proc::open_files(wrapper.pid).iter().any(|(_, to)| to.ends_with("anon_inode:[timerfd]"));
+    let has_timer =
+        proc::open_files(wrapper.pid).iter().any(|(_, to)| to.ends_with("anon_inode:[timerfd]"));
     has_timer && wrapper.state() == 'S'
 }
 
-/// A process that must never get a signal. It blocks all signals, so any that arrive remain visible as pending.
+/// A process that must never get a signal. It blocks all signals, so any that arrive remain visible
+/// as pending.
 pub(crate) const BYSTANDER: &str = "env --block-signal sleep 7200";
 
 /// Waits until `process` is asleep. Right after an exec it is still loading its libraries.
@@ -135,7 +140,8 @@ pub(crate) fn sleeps(process: &Process) {
     wait_until("the process sleeps", SOON, || process.state() == 'S');
 }
 
-/// Asserts that a process started as [`BYSTANDER`] is alive, is not stopped, and was never sent a signal.
+/// Asserts that a process started as [`BYSTANDER`] is alive, is not stopped, and was never sent a
+/// signal.
 #[track_caller]
 pub(crate) fn untouched(witness: &Process) {
     assert!(!witness.is_dead(), "the witness was killed");
@@ -143,6 +149,10 @@ pub(crate) fn untouched(witness: &Process) {
     sleeps(witness);
     for pending in ["SigPnd", "ShdPnd"] {
         let mask = proc::status_field(witness.pid, pending).expect("the witness is alive");
-        assert_eq!(mask.trim_start_matches('0'), "", "the witness was sent signals: {pending} {mask}");
+        assert_eq!(
+            mask.trim_start_matches('0'),
+            "",
+            "the witness was sent signals: {pending} {mask}"
+        );
     }
 }

@@ -22,8 +22,8 @@ pub(crate) const SLEEPS: &str = "echo $$; exec sleep 600";
 /// Prints its pid and can only be ended by SIGKILL.
 pub(crate) const IGNORES_TERM: &str = "trap '' TERM; echo $$; while :; do sleep 0.05; done";
 
-/// A Python job that prints how many RTMIN+5 signals it received before an RTMIN+6. Real-time signals never
-/// merge, so a signal that is forwarded twice is counted twice.
+/// A Python job that prints how many RTMIN+5 signals it received before an RTMIN+6. Real-time
+/// signals never merge, so a signal that is forwarded twice is counted twice.
 pub(crate) const COUNTS_SIGNALS: &str = "
 import signal
 counted, last = signal.SIGRTMIN + 5, signal.SIGRTMIN + 6
@@ -51,8 +51,9 @@ pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
     run
 }
 
-/// Returns the outcome of a run whose lease is so short that a machine stall of `stall` can make it expire. The run is
-/// repeated if it has lost its lock (79) and the machine stalled for that long. See [`stalls::until_conclusive`].
+/// Returns the outcome of a run whose lease is so short that a machine stall of `stall` can make it
+/// expire. The run is repeated if it has lost its lock (79) and the machine stalled for that long.
+/// See [`stalls::until_conclusive`].
 pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Option<Outcome> {
     stalls::until_conclusive(|| {
         let started = Instant::now();
@@ -60,17 +61,18 @@ pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Op
     })
 }
 
-/// The maximum number of waits that a waiter can begin within `length`. Each lasts at least 0.75 s, unless a
-/// wake-up ends it.
+/// The maximum number of waits that a waiter can begin within `length`. Each lasts at least 0.75 s,
+/// unless a wake-up ends it.
 pub(crate) fn max_waits_in(length: Duration) -> u64 {
     u64::try_from(length.as_millis() / 750).expect("a short time") + 1
 }
 
-/// A waiter whose job starts this soon after [`await_new_wait`] was woken, because its wait lasts at least 0.75 s.
+/// A waiter whose job starts this soon after [`await_new_wait`] was woken, because its wait lasts
+/// at least 0.75 s.
 pub(crate) const WOKEN_WITHIN: Duration = Duration::from_millis(700);
 
-/// Waits until a waiter on one of `servers` begins another BLPOP, other than its short first one. Returns a moment before
-/// that BLPOP began.
+/// Waits until a waiter on one of `servers` begins another BLPOP, other than its short first one.
+/// Returns a moment before that BLPOP began.
 #[track_caller]
 pub(crate) fn await_new_wait(servers: &[Server]) -> Instant {
     let waits = || servers.iter().map(|server| server.redis.calls("blpop")).sum::<u64>();
@@ -108,7 +110,10 @@ impl Gate {
 
     /// Python code that polls until the gate is open.
     pub(crate) fn wait_in_python(&self) -> String {
-        format!("import os, time\nwhile not os.path.exists('{}'): time.sleep(0.02)", self.file.display())
+        format!(
+            "import os, time\nwhile not os.path.exists('{}'): time.sleep(0.02)",
+            self.file.display()
+        )
     }
 
     /// Opens the gate.
@@ -117,8 +122,8 @@ impl Gate {
     }
 }
 
-/// Checks a lock's whole life cycle: acquire, renew, wait, release and handover. `run` builds a run from
-/// options and a script.
+/// Checks a lock's whole life cycle: acquire, renew, wait, release and handover. `run` builds a run
+/// from options and a script.
 #[track_caller]
 pub(crate) fn assert_life_cycle(server: &Server, run: impl Fn(&[&str], &str) -> Run) {
     let gate = Gate::new(server);
@@ -135,8 +140,8 @@ pub(crate) fn assert_life_cycle(server: &Server, run: impl Fn(&[&str], &str) -> 
     assert!(!server.redis.exists(KEY));
 }
 
-/// Writes an executable file, from a child process. If this process wrote it, a concurrent fork by another
-/// test would inherit the open file, and executing it would fail with ETXTBSY.
+/// Writes an executable file, from a child process. If this process wrote it, a concurrent fork by
+/// another test would inherit the open file, and executing it would fail with ETXTBSY.
 pub(crate) fn write_executable(path: &Path, text: &str, mode: u32) {
     let write = "printf %s \"$1\" >\"$2\" && chmod \"$3\" \"$2\"";
     let mode = format!("{mode:o}");
@@ -151,7 +156,8 @@ pub(crate) fn raw(args: &[&[u8]]) -> Vec<OsString> {
     owned.map(OsString::from_vec).collect()
 }
 
-/// A value for `TZ` in which it is 03:00:00 now: a run of `--schedule '0 3 * * *'` is on time, and far from the next tick.
+/// A value for `TZ` in which it is 03:00:00 now: a run of `--schedule '0 3 * * *'` is on time, and
+/// far from the next tick.
 pub(crate) fn zone_at_three() -> String {
     let behind = (jiff::Timestamp::now().as_second() - 3 * 3600).rem_euclid(24 * 3600);
     format!("AAA{}:{:02}:{:02}", behind / 3600, behind / 60 % 60, behind % 60)

@@ -1,10 +1,12 @@
 //! Decides when a test may begin, so that the tests do not overload the machine.
 //!
-//! Most tests wait more than they work, so many can run at once. How many depends on the number of processors and on
-//! what else runs on them. So the test harness gets more threads than it needs (see `.cargo/config.toml`), and each
-//! test waits here until a processor has time for it. That happens when it first asks for a server, a directory or a run.
+//! Most tests wait more than they work, so many can run at once. How many depends on the number of
+//! processors and on what else runs on them. So the test harness gets more threads than it needs
+//! (see `.cargo/config.toml`), and each test waits here until a processor has time for it. That
+//! happens when it first asks for a server, a directory or a run.
 //!
-//! A test that overloads the machine by itself calls [`crowd`] first, and then runs after the others.
+//! A test that overloads the machine by itself calls [`crowd`] first, and then runs after the
+//! others.
 
 use std::cell::OnceCell;
 use std::num::NonZero;
@@ -30,15 +32,18 @@ static USUAL: Lane = Lane::new(2, 12);
 static CROWDS: Lane = Lane::new(0, 1);
 
 thread_local! {
-    /// Is set once the thread may work. A further thread of a test shares its place, and has `None`.
+    /// Is set once the thread may work. A further thread of a test shares its place, and has
+    /// `None`.
     static PLACE: OnceCell<Option<Place>> = const { OnceCell::new() };
 }
 
 /// Tests that may run beside each other.
 struct Lane {
-    /// So many tests for each processor run even if other programs leave no room. At least one test always does.
+    /// So many tests for each processor run even if other programs leave no room. At least one test
+    /// always does.
     fewest: usize,
-    /// No more tests than this run for each processor, because tests that wait now may all work later.
+    /// No more tests than this run for each processor, because tests that wait now may all work
+    /// later.
     most: usize,
     waiting: AtomicUsize,
     running: AtomicUsize,
@@ -69,8 +74,8 @@ pub(crate) fn crowd() {
     });
 }
 
-/// Runs `count` independent trials. Each trial gets its number. One trial runs at all times, and up to eleven more do
-/// while the machine has room.
+/// Runs `count` independent trials. Each trial gets its number. One trial runs at all times, and up
+/// to eleven more do while the machine has room.
 #[allow(dead_code)] // Not used by the other test programs.
 pub(crate) fn in_parallel(count: u32, trial: impl Fn(u32) + Sync) {
     const THREADS: u32 = 12;
@@ -98,16 +103,19 @@ pub(crate) fn in_parallel(count: u32, trial: impl Fn(u32) + Sync) {
 
 /// Does `work` on a thread of its own, and returns its result.
 pub(super) fn on_another_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    thread::scope(|scope| spawn_for_test(scope, work).join()).unwrap_or_else(|panic| resume_unwind(panic))
+    thread::scope(|scope| spawn_for_test(scope, work).join())
+        .unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// Starts a thread that shares the place of the present test. It has the test's name, so it can report a skip.
+/// Starts a thread that shares the place of the present test. It has the test's name, so it can
+/// report a skip.
 pub(crate) fn spawn_for_test<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     work: impl FnOnce() -> T + Send + 'scope,
 ) -> ScopedJoinHandle<'scope, T> {
     enter();
-    let builder = thread::Builder::new().name(thread::current().name().unwrap_or_default().to_owned());
+    let builder =
+        thread::Builder::new().name(thread::current().name().unwrap_or_default().to_owned());
     let in_place = || {
         PLACE.with(|place| drop(place.set(None)));
         work()
@@ -139,7 +147,8 @@ impl Lane {
 
     fn takes_another(&self) -> bool {
         let running = self.running.load(SeqCst);
-        running < (self.fewest * *PROCESSORS).max(1) || running < self.most * *PROCESSORS && has_room()
+        running < (self.fewest * *PROCESSORS).max(1)
+            || running < self.most * *PROCESSORS && has_room()
     }
 }
 
@@ -149,8 +158,9 @@ impl Drop for Place {
     }
 }
 
-/// Looks three times, because the number of threads that are ready to run changes quickly. Even in a container that
-/// number is the whole machine's, so it is compared with all of the machine's processors.
+/// Looks three times, because the number of threads that are ready to run changes quickly. Even in
+/// a container that number is the whole machine's, so it is compared with all of the machine's
+/// processors.
 fn has_room() -> bool {
     // SAFETY: the call has no preconditions.
     let online = usize::try_from(unsafe { libc::sysconf(libc::_SC_NPROCESSORS_ONLN) }).unwrap_or(1);

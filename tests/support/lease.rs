@@ -8,7 +8,8 @@ use super::server::Server;
 use super::stalls;
 use super::wait::{SOON, wait_until, watch_until};
 
-/// When the lease ends, by the wall clock that server and test share. If it has ended already, returns the current time.
+/// When the lease ends, by the wall clock that server and test share. If it has ended already,
+/// returns the current time.
 #[track_caller]
 pub(crate) fn end_of_lease(server: &Server) -> SystemTime {
     // The oldest supported servers do not have PEXPIRETIME.
@@ -16,11 +17,13 @@ pub(crate) fn end_of_lease(server: &Server) -> SystemTime {
                   return left < 0 and left or now[1] * 1000 + math.floor(now[2] / 1000) + left";
     let millis: i64 = server.redis.query(&["EVAL", script, "1", KEY]);
     let millis = u64::try_from(millis).ok();
-    millis.map_or_else(SystemTime::now, |millis| SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
+    millis.map_or_else(SystemTime::now, |millis| {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(millis)
+    })
 }
 
-/// Waits until all `processes` are dead, and returns the last time at which one was certainly alive. If the
-/// test is delayed, the result can be too early but never too late.
+/// Waits until all `processes` are dead, and returns the last time at which one was certainly
+/// alive. If the test is delayed, the result can be too early but never too late.
 #[track_caller]
 pub(crate) fn last_seen_alive(processes: &[Process]) -> SystemTime {
     let mut last = SystemTime::UNIX_EPOCH;
@@ -57,7 +60,8 @@ pub(crate) fn assert_dead_before(end: SystemTime, processes: &[Process]) {
 pub(crate) fn assert_held_until_dead(server: &Server, processes: &[Process]) {
     watch_until("the job's processes are dead", || {
         let held = server.redis.exists(KEY);
-        // Check the processes after the key: a process that is alive now was also alive when the key was read.
+        // Check the processes after the key: a process that is alive now was also alive when the
+        // key was read.
         let dead = processes.iter().all(Process::is_dead);
         assert!(held || dead, "the lock was free while a process of the job was alive");
         dead

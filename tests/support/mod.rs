@@ -1,5 +1,5 @@
-//! Test helpers: private Redis servers, network faults, runs with a clean environment, real terminals, and
-//! waiting for conditions.
+//! Test helpers: private Redis servers, network faults, runs with a clean environment, real
+//! terminals, and waiting for conditions.
 
 pub(crate) mod bash;
 pub(crate) mod certificates;

@@ -1,5 +1,5 @@
-//! Timestamps. One is taken before and one after each observation, so a delay makes the observation less
-//! precise but never wrong.
+//! Timestamps. One is taken before and one after each observation, so a delay makes the observation
+//! less precise but never wrong.
 
 use std::fmt;
 use std::ops::{Add, Sub};

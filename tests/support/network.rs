@@ -1,6 +1,7 @@
 //! Several simulated hosts on a network that can be partitioned.
 //!
-//! Each host is a network namespace. It lives as long as the test holds it open, so a test that is killed leaves none.
+//! Each host is a network namespace. It lives as long as the test holds it open, so a test that is
+//! killed leaves none.
 
 use std::fs::File;
 use std::io;
@@ -30,9 +31,12 @@ pub(crate) fn possible() -> bool {
 impl Network {
     /// Creates a network of `count` hosts.
     pub(crate) fn new(count: usize) -> Self {
-        let network = Self { switch: namespace(), hosts: (0..count).map(|_| namespace()).collect() };
-        // All hosts start on the bridge `near`. Hosts that are moved to `far` reach only each other.
-        let mut lines = vec!["link add near type bridge".to_owned(), "link add far type bridge".to_owned()];
+        let network =
+            Self { switch: namespace(), hosts: (0..count).map(|_| namespace()).collect() };
+        // All hosts start on the bridge `near`. Hosts that are moved to `far` reach only each
+        // other.
+        let mut lines =
+            vec!["link add near type bridge".to_owned(), "link add far type bridge".to_owned()];
         lines.extend(["link set near up", "link set far up"].map(ToOwned::to_owned));
         for (host, index) in network.hosts.iter().zip(0..) {
             let netns = format!("/proc/{}/fd/{}", id(), host.as_raw_fd());
@@ -42,7 +46,8 @@ impl Network {
         inside(&network.switch, || ip(&lines));
         for index in 0..count {
             let address = format!("address add {}/24 dev eth0", network.address(index));
-            network.on(index, || ip(&[address, "link set lo up".into(), "link set eth0 up".into()]));
+            network
+                .on(index, || ip(&[address, "link set lo up".into(), "link set eth0 up".into()]));
         }
         network
     }
@@ -60,7 +65,8 @@ impl Network {
 
     /// Cuts these hosts off from the others. Among themselves they still reach each other.
     pub(crate) fn cut_off(&self, hosts: &[usize]) {
-        let lines: Vec<_> = hosts.iter().map(|host| format!("link set port{host} master far")).collect();
+        let lines: Vec<_> =
+            hosts.iter().map(|host| format!("link set port{host} master far")).collect();
         inside(&self.switch, || ip(&lines));
     }
 }
@@ -70,7 +76,11 @@ fn namespace() -> File {
     let make = || {
         // SAFETY: the call takes no pointers and affects only this thread.
         let made = unsafe { libc::unshare(libc::CLONE_NEWNET) };
-        if made == 0 { File::open("/proc/thread-self/ns/net") } else { Err(io::Error::last_os_error()) }
+        if made == 0 {
+            File::open("/proc/thread-self/ns/net")
+        } else {
+            Err(io::Error::last_os_error())
+        }
     };
     thread::spawn(make).join().expect("no panic").expect("a network namespace")
 }

@@ -1,5 +1,5 @@
-//! Assertions on a finished run. Stdout and stderr must be empty unless the test says otherwise. A failure
-//! shows the command, its status, its output and the keys in Redis.
+//! Assertions on a finished run. Stdout and stderr must be empty unless the test says otherwise. A
+//! failure shows the command, its status, its output and the keys in Redis.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -18,7 +18,8 @@ enum Expected {
     Anything,
 }
 
-/// The result of a run. State the expected output, then call `expect_status` or `expect_signal` to check it.
+/// The result of a run. State the expected output, then call `expect_status` or `expect_signal` to
+/// check it.
 #[must_use = "nothing is checked before expect_status or expect_signal"]
 pub(crate) struct Outcome {
     command: String,
@@ -112,7 +113,8 @@ impl Outcome {
     /// Asserts that the run took at most `limit`. See [`stalls::assert_in_time`].
     #[track_caller]
     pub(crate) fn within(self, limit: Duration) -> Self {
-        let what = format!("{} printed {:?} and took {:?}", self.command, self.stderr_text(), self.took);
+        let what =
+            format!("{} printed {:?} and took {:?}", self.command, self.stderr_text(), self.took);
         stalls::assert_in_time(&what, self.took.saturating_sub(limit), stalls::since(self.started));
         self
     }

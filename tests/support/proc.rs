@@ -1,5 +1,5 @@
-//! Reads the state, parent and open files of processes from `/proc`. Tests use it to check the promises about
-//! a job from outside.
+//! Reads the state, parent and open files of processes from `/proc`. Tests use it to check the
+//! promises about a job from outside.
 
 use std::fs;
 use std::io::Read as _;
@@ -54,8 +54,9 @@ impl Process {
         self.stat().is_none_or(|stat| stat.is_dead())
     }
 
-    /// Whether the process has completed its execve(2). During that call it already has the new name, but no
-    /// arguments or environment, and still the old program's signal handlers and files.
+    /// Whether the process has completed its execve(2). During that call it already has the new
+    /// name, but no arguments or environment, and still the old program's signal handlers and
+    /// files.
     pub(crate) fn has_executed(&self) -> bool {
         self.stat().is_some_and(|stat| stat.environment_end != 0)
     }
@@ -112,10 +113,14 @@ pub(crate) fn all() -> Vec<Process> {
     matching(|_| true)
 }
 
-/// The processes whose pid passes `test`. It is called before `stat` is parsed, which is slow, and again
-/// afterwards, in case the pid was reused.
+/// The processes whose pid passes `test`. It is called before `stat` is parsed, which is slow, and
+/// again afterwards, in case the pid was reused.
 pub(crate) fn matching(test: impl Fn(i32) -> bool) -> Vec<Process> {
-    pids().filter(|pid| test(*pid)).filter_map(Process::find).filter(|process| test(process.pid)).collect()
+    pids()
+        .filter(|pid| test(*pid))
+        .filter_map(Process::find)
+        .filter(|process| test(process.pid))
+        .collect()
 }
 
 /// The direct children of `pid`, zombies included.
@@ -129,7 +134,9 @@ pub(crate) fn descendants(pid: i32) -> Vec<Process> {
     let children = |pid: i32| {
         let listed = parents.iter().filter(move |(_, parent)| *parent == pid);
         // The pid may have been reused since.
-        listed.filter_map(|(child, _)| Process::find(*child)).filter(move |it| parent(it.pid) == Some(pid))
+        listed
+            .filter_map(|(child, _)| Process::find(*child))
+            .filter(move |it| parent(it.pid) == Some(pid))
     };
     let mut found: Vec<_> = children(pid).collect();
     let mut next = 0;
@@ -141,7 +148,9 @@ pub(crate) fn descendants(pid: i32) -> Vec<Process> {
 }
 
 fn pids() -> impl Iterator<Item = i32> {
-    fs::read_dir("/proc").expect("/proc").filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+    fs::read_dir("/proc")
+        .expect("/proc")
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
 }
 
 /// Tests ask this of every process, so it reads only as far as it must.
@@ -156,7 +165,8 @@ pub(crate) fn with_environment(entry: &str) -> Vec<Process> {
     with_environment_among(entry, |_| true)
 }
 
-/// Like [`with_environment`], for the process `first` and those after it. The pids must not have gone full circle since.
+/// Like [`with_environment`], for the process `first` and those after it. The pids must not have
+/// gone full circle since.
 pub(crate) fn with_environment_since(entry: &str, first: i32) -> Vec<Process> {
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let newest = load.split_whitespace().last().and_then(|pid| pid.parse::<i32>().ok());
@@ -168,14 +178,21 @@ pub(crate) fn with_environment_since(entry: &str, first: i32) -> Vec<Process> {
 fn with_environment_among(entry: &str, may_have: impl Fn(i32) -> bool) -> Vec<Process> {
     let entry = format!("\0{entry}\0");
     let has_entry = |pid| {
-        // With room enough, it takes two reads. `take` keeps std from asking for the file's size first.
+        // With room enough, it takes two reads. `take` keeps std from asking for the file's size
+        // first.
         let mut all = Vec::with_capacity(16 * 1024);
         all.push(0);
-        let _ = fs::File::open(file(pid, "environ")).map(|file| file.take(u64::MAX).read_to_end(&mut all));
-        // SAFETY: memmem(3) only reads, and within both lengths. Unlike a search in Rust, it is fast in a debug build.
-        !unsafe { libc::memmem(all.as_ptr().cast(), all.len(), entry.as_ptr().cast(), entry.len()) }.is_null()
+        let _ = fs::File::open(file(pid, "environ"))
+            .map(|file| file.take(u64::MAX).read_to_end(&mut all));
+        // SAFETY: memmem(3) only reads, and within both lengths. Unlike a search in Rust, it is
+        // fast in a debug build.
+        !unsafe { libc::memmem(all.as_ptr().cast(), all.len(), entry.as_ptr().cast(), entry.len()) }
+            .is_null()
     };
-    matching(|pid| may_have(pid) && has_entry(pid)).into_iter().filter(|process| !process.is_dead()).collect()
+    matching(|pid| may_have(pid) && has_entry(pid))
+        .into_iter()
+        .filter(|process| !process.is_dead())
+        .collect()
 }
 
 /// The program's name, at most 15 bytes of it.

@@ -16,8 +16,10 @@ pub(crate) fn text(name: &str) -> Option<String> {
 /// The number in the variable `name`.
 pub(crate) fn number(name: &str) -> Result<Option<u64>, String> {
     let text = text(name);
-    text.map(|text| text.parse().map_err(|_| format!("{name} must be a whole number, not {text:?}")))
-        .transpose()
+    text.map(|text| {
+        text.parse().map_err(|_| format!("{name} must be a whole number, not {text:?}"))
+    })
+    .transpose()
 }
 
 /// A seed that is short enough to be typed again.
@@ -28,7 +30,8 @@ pub(crate) fn random_seed() -> u64 {
 
 /// The program under test: `REDLOCK_RUN_BIN`, or the one just built.
 pub(crate) fn under_test() -> Result<String, String> {
-    let program = text("REDLOCK_RUN_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_redlock-run").to_owned());
+    let program =
+        text("REDLOCK_RUN_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_redlock-run").to_owned());
     let path = std::fs::canonicalize(&program).map_err(|error| format!("{program}: {error}"))?;
     Ok(path.to_string_lossy().into_owned())
 }
@@ -39,7 +42,8 @@ pub(crate) fn current_exe() -> String {
     path.to_str().expect("a UTF-8 path").to_owned()
 }
 
-/// Whether the arguments of `cargo test` select the test program `name`. With `--list`, prints the name and returns false.
+/// Whether the arguments of `cargo test` select the test program `name`. With `--list`, prints the
+/// name and returns false.
 pub(crate) fn is_selected(name: &str, args: &[&str]) -> bool {
     if args.contains(&"--ignored") {
         return false;
@@ -65,8 +69,8 @@ pub(crate) fn shutdown_requested() -> bool {
     STOP.load(Ordering::Relaxed)
 }
 
-/// Makes the first INT, TERM or HUP request a graceful shutdown, and the second exit immediately. This uses a
-/// handler because child processes would inherit a blocked signal.
+/// Makes the first INT, TERM or HUP request a graceful shutdown, and the second exit immediately.
+/// This uses a handler because child processes would inherit a blocked signal.
 pub(crate) fn end_on_signals() {
     extern "C" fn request_stop(_: i32) {
         if STOP.swap(true, Ordering::Relaxed) {
@@ -74,12 +78,14 @@ pub(crate) fn end_on_signals() {
             unsafe { libc::_exit(130) }
         }
     }
-    let action = SigAction::new(SigHandler::Handler(request_stop), SaFlags::SA_RESTART, SigSet::empty());
+    let action =
+        SigAction::new(SigHandler::Handler(request_stop), SaFlags::SA_RESTART, SigSet::empty());
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
         // SAFETY: the handler touches an atomic and _exit, nothing else.
         let before = unsafe { sigaction(signal, &action) }.expect("to handle signals");
         if !matches!(before.handler(), SigHandler::SigDfl) {
-            // The signal was ignored at startup (`nohup make trials &`): keep the empty handler from `signals.rs`.
+            // The signal was ignored at startup (`nohup make trials &`): keep the empty handler
+            // from `signals.rs`.
             // SAFETY: this restores the previous action.
             unsafe { sigaction(signal, &before) }.expect("to handle signals");
         }

@@ -1,4 +1,5 @@
-//! A proxy that injects network faults between a run and its server. The fault can be changed at any time.
+//! A proxy that injects network faults between a run and its server. The fault can be changed at
+//! any time.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -55,8 +56,8 @@ impl Proxy {
         self.state.set(mode);
     }
 
-    /// Replaces each command `name` with `by` from now on. This simulates a proxy that answers some commands
-    /// itself, and keeps the replies in order.
+    /// Replaces each command `name` with `by` from now on. This simulates a proxy that answers some
+    /// commands itself, and keeps the replies in order.
     pub(crate) fn replace(&self, name: &str, by: &[&str]) {
         self.state.replace(name, redis::Cmd::new().arg(by).get_packed_command());
     }

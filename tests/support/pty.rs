@@ -61,7 +61,8 @@ impl Pty {
         master.write_all(text.as_bytes()).expect("a terminal");
     }
 
-    /// Reads until the new output contains `pattern`. Returns the new output up to and including the match.
+    /// Reads until the new output contains `pattern`. Returns the new output up to and including
+    /// the match.
     #[track_caller]
     pub(crate) fn read_until(&mut self, pattern: &str) -> String {
         let end = Instant::now() + SOON;
@@ -72,7 +73,8 @@ impl Pty {
                 self.consumed += found.len();
                 return found;
             }
-            // Ask before reading: the program may print and exit right after a read that found nothing.
+            // Ask before reading: the program may print and exit right after a read that found
+            // nothing.
             let may_come = new_output_may_come(&mut self.child);
             let more = self.read_some(Duration::from_millis(20));
             assert!(
@@ -149,15 +151,20 @@ fn new_output_may_come(child: &mut Child) -> bool {
     matches!(child.try_wait(), Ok(None))
 }
 
-/// Opens a pty. Both ends are close-on-exec: an end that leaked into another test's child would prevent a hang-up.
+/// Opens a pty. Both ends are close-on-exec: an end that leaked into another test's child would
+/// prevent a hang-up.
 fn open() -> (File, File) {
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
     let master = posix_openpt(flags).expect("a pty");
     grantpt(&master).expect("a pty");
     unlockpt(&master).expect("a pty");
     let name = ptsname_r(&master).expect("its name");
-    let slave =
-        OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOCTTY).open(name).expect("the slave");
+    let slave = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_NOCTTY)
+        .open(name)
+        .expect("the slave");
     let master = master.as_fd().try_clone_to_owned();
     (master.expect("a second handle").into(), slave)
 }

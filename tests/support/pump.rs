@@ -26,14 +26,15 @@ pub(crate) enum Mode {
     /// Connections stay up and nothing moves in either direction; what was sent meanwhile
     /// arrives when the mode is switched back, as after a network that was cut.
     BlackHole,
-    /// Requests are executed, but replies are dropped. Connections that lost a reply are closed at the next mode change.
+    /// Requests are executed, but replies are dropped. Connections that lost a reply are closed at
+    /// the next mode change.
     DropReplies,
     /// Requests are executed, but replies are held back until the next mode change.
     HoldReplies,
     /// Replies come one byte at a time, this far apart.
     Trickle(Duration),
-    /// Every second connection is delayed by this much in both directions, so a later request on a new
-    /// connection can arrive first.
+    /// Every second connection is delayed by this much in both directions, so a later request on a
+    /// new connection can arrive first.
     Overtake(Duration),
     /// Connections, open and new ones, are reset.
     Reset,
@@ -129,7 +130,8 @@ impl Phase {
     fn wait_for_end(&self, length: Option<Duration>) {
         // Round up, so that a delay below one millisecond does not become zero.
         let length = length.map(|length| length + Duration::from_micros(999));
-        let limit = length.map_or(PollTimeout::NONE, |length| length.try_into().expect("a short time"));
+        let limit =
+            length.map_or(PollTimeout::NONE, |length| length.try_into().expect("a short time"));
         while poll(&mut [self.end()], limit).is_err() {}
     }
 
@@ -167,7 +169,12 @@ pub(super) fn connect(client: &Socket, server: &Socket, state: &Arc<ProxyState>)
 
 impl Connection {
     /// Moves bytes one way until either end closes, the proxy is dropped, or a reset is due.
-    fn pump(&self, from: &Socket, to: &Socket, forward: fn(&Self, &Socket, &[u8]) -> io::Result<()>) {
+    fn pump(
+        &self,
+        from: &Socket,
+        to: &Socket,
+        forward: fn(&Self, &Socket, &[u8]) -> io::Result<()>,
+    ) {
         let mut buffer = [0; 16 * 1024];
         loop {
             let phase = self.state.phase();
@@ -211,7 +218,8 @@ impl Connection {
         }
     }
 
-    /// Buffers `bytes` and returns the complete commands, with each command `name` replaced by `by`.
+    /// Buffers `bytes` and returns the complete commands, with each command `name` replaced by
+    /// `by`.
     fn with_replaced(&self, bytes: &[u8], name: &str, by: &[u8]) -> Vec<u8> {
         let mut partial = self.partial.lock().expect("not poisoned");
         partial.extend_from_slice(bytes);

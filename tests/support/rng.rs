@@ -7,7 +7,8 @@ use std::time::Duration;
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// The generator for one `stream` of `seed`. Each trial uses its own stream, so that it can be repeated alone.
+    /// The generator for one `stream` of `seed`. Each trial uses its own stream, so that it can be
+    /// repeated alone.
     pub(crate) fn new(seed: u64, stream: u64) -> Self {
         let mut rng = Self(seed ^ stream.wrapping_mul(0xd1b5_4a32_d192_ed03));
         // Discard the first values, so that adjacent streams do not start alike.

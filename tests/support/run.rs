@@ -42,10 +42,14 @@ impl Run {
     }
 
     /// A run of any program, in the same clean environment.
-    pub(crate) fn of<A: AsRef<OsStr>>(program: impl AsRef<OsStr>, args: impl IntoIterator<Item = A>) -> Self {
+    pub(crate) fn of<A: AsRef<OsStr>>(
+        program: impl AsRef<OsStr>,
+        args: impl IntoIterator<Item = A>,
+    ) -> Self {
         lanes::enter();
         let marker = new_marker();
-        // To search another PATH, `Command` would fork this large process, which takes longer than most runs.
+        // To search another PATH, `Command` would fork this large process, which takes longer than
+        // most runs.
         let path = program.as_ref().to_str().filter(|name| !name.contains('/')).and_then(in_path);
         let mut command = Command::new(path.as_deref().map_or(program.as_ref(), Path::as_os_str));
         command
@@ -89,7 +93,8 @@ impl Run {
         self
     }
 
-    /// Starts the run in its own process group, as a shell with job control does, so that it can be stopped and resumed.
+    /// Starts the run in its own process group, as a shell with job control does, so that it can be
+    /// stopped and resumed.
     pub(crate) fn in_own_process_group(mut self) -> Self {
         self.command.process_group(0);
         self
@@ -109,7 +114,8 @@ impl Run {
         self.spawn_with_stderr(shared.into(), stderr)
     }
 
-    /// Starts the run with a custom `stderr`. Assertions on stderr read the file `captured` instead.
+    /// Starts the run with a custom `stderr`. Assertions on stderr read the file `captured`
+    /// instead.
     #[track_caller]
     pub(crate) fn spawn_with_stderr(mut self, stderr: Stdio, captured: File) -> Running {
         let stdout = scratch::file();
@@ -145,8 +151,8 @@ impl Run {
     }
 }
 
-/// A value for `TZ` in which the tests began between 12:00 and 13:00. So neither the machine's zone nor midnight changes
-/// what a run calls "today".
+/// A value for `TZ` in which the tests began between 12:00 and 13:00. So neither the machine's zone
+/// nor midnight changes what a run calls "today".
 pub(crate) fn zone_at_noon() -> &'static str {
     static ZONE: LazyLock<String> = LazyLock::new(|| {
         let hour = jiff::Timestamp::now().as_second() / 3600 % 24;

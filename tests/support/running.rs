@@ -50,14 +50,19 @@ impl Running {
         self.wrapper().signal(signal);
     }
 
-    /// Ends the run as a loss of power does: none of its processes can tell Redis, or sees another one die.
+    /// Ends the run as a loss of power does: none of its processes can tell Redis, or sees another
+    /// one die.
     pub(crate) fn lose_host(&self) {
-        let processes: Vec<_> = [self.wrapper()].into_iter().chain(proc::descendants(self.pid())).collect();
+        let processes: Vec<_> =
+            [self.wrapper()].into_iter().chain(proc::descendants(self.pid())).collect();
         for process in &processes {
             process.signal(Signal::SIGSTOP);
         }
         // The guard is first: it is continued when the wrapper dies.
-        processes[1..].iter().chain(&processes[..1]).for_each(|process| process.signal(Signal::SIGKILL));
+        processes[1..]
+            .iter()
+            .chain(&processes[..1])
+            .for_each(|process| process.signal(Signal::SIGKILL));
         wait_until("the run is dead", SOON, || processes.iter().all(Process::is_dead));
     }
 
@@ -94,7 +99,8 @@ impl Running {
         });
     }
 
-    /// Waits until the job has printed its pid, which must be its first line, and returns that process.
+    /// Waits until the job has printed its pid, which must be its first line, and returns that
+    /// process.
     #[track_caller]
     pub(crate) fn job(&mut self) -> Process {
         self.wait_for_stdout("\n");
@@ -126,7 +132,12 @@ impl Running {
     #[track_caller]
     pub(crate) fn keeps_running(&mut self, length: Duration) {
         super::wait::stays("the run goes on", length, || {
-            assert!(self.status().is_none(), "{} has exited: {}", self.command_line, self.stderr_so_far());
+            assert!(
+                self.status().is_none(),
+                "{} has exited: {}",
+                self.command_line,
+                self.stderr_so_far()
+            );
             true
         });
     }
@@ -151,9 +162,11 @@ impl Running {
         self.outcome(status)
     }
 
-    /// Sleeps until the wrapper exits. Tests wait for thousands of runs, so polling would cost much of their time.
+    /// Sleeps until the wrapper exits. Tests wait for thousands of runs, so polling would cost much
+    /// of their time.
     fn exits_within(&mut self, limit: Duration) -> bool {
-        // SAFETY: pidfd_open(2) touches no memory, and nobody else owns the descriptor that it returns.
+        // SAFETY: pidfd_open(2) touches no memory, and nobody else owns the descriptor that it
+        // returns.
         let pidfd = unsafe {
             let fd = libc::syscall(libc::SYS_pidfd_open, self.pid(), 0);
             RawFd::try_from(fd).ok().filter(|fd| *fd >= 0).map(|fd| OwnedFd::from_raw_fd(fd))
@@ -181,8 +194,8 @@ impl Running {
 }
 
 impl Drop for Running {
-    /// Kills the wrapper and any remaining processes of its job, even if the run has exited. A test that fails first
-    /// shows what had become of the run.
+    /// Kills the wrapper and any remaining processes of its job, even if the run has exited. A test
+    /// that fails first shows what had become of the run.
     fn drop(&mut self) {
         if std::thread::panicking() {
             let state = match self.child.try_wait() {

@@ -33,7 +33,8 @@ pub(crate) struct Sentinel {
 }
 
 impl Sentinel {
-    /// Starts a Sentinel on `port`, with `settings` in a configuration file in `dir`. The test connects to it at `host`.
+    /// Starts a Sentinel on `port`, with `settings` in a configuration file in `dir`. The test
+    /// connects to it at `host`.
     pub(crate) fn start(
         dir: &Path,
         (host, port): (&str, u16),
@@ -41,9 +42,13 @@ impl Sentinel {
         password: Option<&str>,
     ) -> Self {
         let file = dir.join(format!("{host}-{port}.conf"));
-        fs::write(&file, format!("port {port}\ndir {}\n{settings}", dir.display())).expect("a file");
+        fs::write(&file, format!("port {port}\ndir {}\n{settings}", dir.display()))
+            .expect("a file");
         let mut command = dying_with_this_thread(&program());
-        command.args([file.as_os_str(), "--sentinel".as_ref()]).stdin(Stdio::null()).stdout(Stdio::null());
+        command
+            .args([file.as_os_str(), "--sentinel".as_ref()])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null());
         let child = command.spawn().expect("a Sentinel to start");
         let redis = Client::new(format!("redis://{host}:{port}"), password.map(Into::into));
         Self { port, redis, child }
@@ -56,19 +61,26 @@ impl Sentinel {
 
     /// Whether a replica has been silent for so long that this Sentinel would not promote it.
     pub(crate) fn misses_a_replica(&self) -> bool {
-        self.replicas().iter().any(|one| one["last-ok-ping-reply"].parse().is_ok_and(|ms: u64| ms > 5000))
+        self.replicas()
+            .iter()
+            .any(|one| one["last-ok-ping-reply"].parse().is_ok_and(|ms: u64| ms > 5000))
     }
 
     /// Whether this Sentinel sees a healthy master and the given numbers of replicas and Sentinels.
     pub(crate) fn knows(&self, replicas: usize, sentinels: usize) -> bool {
         let seen = self.redis.try_query::<String>(&["INFO", "sentinel"]).unwrap_or_default();
-        seen.contains("status=ok,") && seen.contains(&format!("slaves={replicas},sentinels={sentinels}"))
+        seen.contains("status=ok,")
+            && seen.contains(&format!("slaves={replicas},sentinels={sentinels}"))
     }
 }
 
 impl SentinelGroup {
     /// Starts a master, `replicas` replicas and three Sentinels. `password` is that of the servers.
-    pub(crate) fn start(replicas: usize, password: Option<&str>, sentinel_password: Option<&str>) -> Self {
+    pub(crate) fn start(
+        replicas: usize,
+        password: Option<&str>,
+        sentinel_password: Option<&str>,
+    ) -> Self {
         Self::start_with(&vec![&[][..]; replicas], password, sentinel_password)
     }
 
@@ -78,9 +90,11 @@ impl SentinelGroup {
         password: Option<&str>,
         sentinel_password: Option<&str>,
     ) -> Self {
-        let auth_args = password.map(|password| vec!["--requirepass", password, "--masterauth", password]);
+        let auth_args =
+            password.map(|password| vec!["--requirepass", password, "--masterauth", password]);
         let args = auth_args.unwrap_or_default();
-        let master = Server::start_on_port_with_password(&[&args[..], &SYNCS_AT_ONCE].concat(), password);
+        let master =
+            Server::start_on_port_with_password(&[&args[..], &SYNCS_AT_ONCE].concat(), password);
         let port = master.port().to_string();
         let mut servers = vec![master];
         for options in replicas {
@@ -88,9 +102,9 @@ impl SentinelGroup {
             servers.push(Server::start_on_port_with_password(&replica_args, password));
         }
         wait_until("the replicas are connected", SOON, || {
-            servers[1..]
-                .iter()
-                .all(|replica| replica.redis.query::<String>(&["INFO"]).contains("master_link_status:up"))
+            servers[1..].iter().all(|replica| {
+                replica.redis.query::<String>(&["INFO"]).contains("master_link_status:up")
+            })
         });
         let dir = super::scratch::dir();
         let mut settings = format!(
@@ -103,8 +117,9 @@ impl SentinelGroup {
         if let Some(password) = sentinel_password {
             let _ = writeln!(settings, "requirepass {password}");
         }
-        let sentinel =
-            |_| Sentinel::start(dir.path(), ("127.0.0.1", free_port()), &settings, sentinel_password);
+        let sentinel = |_| {
+            Sentinel::start(dir.path(), ("127.0.0.1", free_port()), &settings, sentinel_password)
+        };
         let sentinels = (0..3).map(sentinel).collect();
         let watched = Self { servers, sentinels, _dir: dir };
         watched.wait_until_ready(replicas.len());
@@ -112,9 +127,11 @@ impl SentinelGroup {
     }
 
     pub(crate) fn wait_until_ready(&self, replicas: usize) {
-        wait_until("the Sentinels know all replicas and each other", Duration::from_secs(30), || {
-            self.sentinels.iter().all(|sentinel| sentinel.knows(replicas, 3))
-        });
+        wait_until(
+            "the Sentinels know all replicas and each other",
+            Duration::from_secs(30),
+            || self.sentinels.iter().all(|sentinel| sentinel.knows(replicas, 3)),
+        );
     }
 
     /// The Sentinels' addresses.
@@ -130,11 +147,13 @@ impl SentinelGroup {
             sentinel.redis.try_query::<Vec<String>>(&words).ok()?.get(1)?.parse::<u16>().ok()
         };
         let ports: Vec<u16> = self.sentinels.iter().filter_map(master_port).collect();
-        let port = ports.iter().find(|port| ports.iter().filter(|other| other == port).count() > 1)?;
+        let port =
+            ports.iter().find(|port| ports.iter().filter(|other| other == port).count() > 1)?;
         self.servers.iter().position(|server| server.port() == *port)
     }
 
-    /// Forces a failover, and waits until the new master and a majority of the Sentinels confirm it.
+    /// Forces a failover, and waits until the new master and a majority of the Sentinels confirm
+    /// it.
     pub(crate) fn fail_over(&self) {
         let old = self.master();
         wait_until("a Sentinel accepts the failover", Duration::from_secs(30), || {
@@ -149,8 +168,8 @@ impl SentinelGroup {
         });
     }
 
-    /// Cuts the replicas off from the master; clients do not notice. To end that, allow only `PSYNC` again: a replica
-    /// that has fallen back to `SYNC` never acknowledges a write.
+    /// Cuts the replicas off from the master; clients do not notice. To end that, allow only
+    /// `PSYNC` again: a replica that has fallen back to `SYNC` never acknowledges a write.
     pub(crate) fn cut_off_replicas(&self) {
         let master = &self.servers[self.master().expect("a master")].redis;
         master.send(&["ACL", "SETUSER", "default", "-psync", "-sync"]);

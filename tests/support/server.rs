@@ -23,7 +23,8 @@ use super::wait::{SOON, wait_until};
 /// How far the port of a cluster's bus is above the port for clients.
 pub(super) const BUS_OFFSET: u16 = 10_000;
 
-/// Options for a master: by default it waits five seconds for further replicas before it sends its data to the first.
+/// Options for a master: by default it waits five seconds for further replicas before it sends its
+/// data to the first.
 pub(crate) const SYNCS_AT_ONCE: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
 /// A running (or stopped, or killed) server. Dropping it kills it and removes its directory.
@@ -51,7 +52,8 @@ impl Server {
         Self::launch(program(), None, args, None)
     }
 
-    /// Like `start_with`, and enables DEBUG and the protected settings, which Redis 7 and later disable by default.
+    /// Like `start_with`, and enables DEBUG and the protected settings, which Redis 7 and later
+    /// disable by default.
     pub(crate) fn start_with_debug(args: &[&str]) -> Self {
         let enable = ["--enable-protected-configs", "yes", "--enable-debug-command", "yes"];
         let enable = if Flavour::tested() < Flavour::Redis7 { &[][..] } else { &enable };
@@ -63,7 +65,8 @@ impl Server {
         Self::launch(program(), Some(free_port()), args, None)
     }
 
-    /// Like `start_on_port`, for a member of a cluster. Before Redis 7, its bus is always on the port plus 10,000.
+    /// Like `start_on_port`, for a member of a cluster. Before Redis 7, its bus is always on the
+    /// port plus 10,000.
     pub(crate) fn start_in_cluster(args: &[&str]) -> Self {
         let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", port + BUS_OFFSET)).is_ok();
         let port = std::iter::repeat_with(free_port).find(is_free);
@@ -80,12 +83,18 @@ impl Server {
         Self::launch(program(), None, &["--requirepass", password], Some(password.into()))
     }
 
-    /// Like `start_on_port`. The test's client logs in with `password`, which `args` must configure.
+    /// Like `start_on_port`. The test's client logs in with `password`, which `args` must
+    /// configure.
     pub(crate) fn start_on_port_with_password(args: &[&str], password: Option<&str>) -> Self {
         Self::launch(program(), Some(free_port()), args, password.map(Into::into))
     }
 
-    fn launch(program: PathBuf, port: Option<u16>, args: &[&str], password: Option<String>) -> Self {
+    fn launch(
+        program: PathBuf,
+        port: Option<u16>,
+        args: &[&str],
+        password: Option<String>,
+    ) -> Self {
         let dir = super::scratch::dir();
         let args: Vec<String> = args.iter().map(ToString::to_string).collect();
         let child = spawn(&program, dir.path(), port, &args);
@@ -132,7 +141,8 @@ impl Server {
     pub(crate) fn waiters(&self) -> u64 {
         if Flavour::tested() == Flavour::Kvrocks {
             // Its INFO counts a client once for each key.
-            return self.redis.query::<String>(&["CLIENT", "LIST"]).matches("cmd=blpop").count() as u64;
+            return self.redis.query::<String>(&["CLIENT", "LIST"]).matches("cmd=blpop").count()
+                as u64;
         }
         let info: String = self.redis.query(&["INFO", "clients"]);
         let line = info.lines().find_map(|line| line.strip_prefix("blocked_clients:"));
@@ -177,13 +187,18 @@ impl Drop for Server {
             && let Ok(Some(status)) = self.child.try_wait()
         {
             let log = std::fs::read_to_string(self.dir().join("log")).unwrap_or_default();
-            eprintln!("{} had ended ({status}); its last words: {:?}", self.url(), log.lines().last());
+            eprintln!(
+                "{} had ended ({status}); its last words: {:?}",
+                self.url(),
+                log.lines().last()
+            );
         }
         self.kill();
     }
 }
 
-/// Whether the error is a reply from the server (NOAUTH, too many clients …), not a failed connection.
+/// Whether the error is a reply from the server (NOAUTH, too many clients …), not a failed
+/// connection.
 fn is_reply(error: &RedisError) -> bool {
     error.code().is_some()
 }
@@ -212,14 +227,17 @@ fn spawn(program: &Path, dir: &Path, port: Option<u16>, args: &[String]) -> Chil
 
 /// A command for a server that the kernel kills when this thread ends.
 ///
-/// setpriv(1) arranges that without a fork of this large process, which costs more than the server's start. It cannot
-/// give the server another name, though, which Debian's `redis-check-rdb` needs.
+/// setpriv(1) arranges that without a fork of this large process, which costs more than the
+/// server's start. It cannot give the server another name, though, which Debian's `redis-check-rdb`
+/// needs.
 ///
-/// The server has a process group of its own. When the tests' group is orphaned, as in `nohup make test &`, the kernel
-/// sends it CONT, which would resume a server that a test has stopped.
+/// The server has a process group of its own. When the tests' group is orphaned, as in
+/// `nohup make test &`, the kernel sends it CONT, which would resume a server that a test has
+/// stopped.
 pub(super) fn dying_with_this_thread(program: &Path) -> Command {
-    static HAS_SETPRIV: LazyLock<bool> =
-        LazyLock::new(|| setpriv("true".as_ref()).output().is_ok_and(|ended| ended.status.success()));
+    static HAS_SETPRIV: LazyLock<bool> = LazyLock::new(|| {
+        setpriv("true".as_ref()).output().is_ok_and(|ended| ended.status.success())
+    });
     fn setpriv(program: &Path) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(program).process_group(0);
@@ -238,7 +256,8 @@ pub(super) fn dying_with_this_thread(program: &Path) -> Command {
     command
 }
 
-/// Whether the server is newer than Redis 6, which cannot be put into `state`. If not, reports the test as skipped.
+/// Whether the server is newer than Redis 6, which cannot be put into `state`. If not, reports the
+/// test as skipped.
 pub(crate) fn has(state: &str) -> bool {
     let old = Flavour::tested() < Flavour::Redis7;
     if old {
@@ -247,8 +266,8 @@ pub(crate) fn has(state: &str) -> bool {
     !old
 }
 
-/// A port that stays free until it is used: each call returns a different one, and even the bus that may
-/// belong to it is below the ephemeral range.
+/// A port that stays free until it is used: each call returns a different one, and even the bus
+/// that may belong to it is below the ephemeral range.
 pub(crate) fn free_port() -> u16 {
     static USED: AtomicU32 = AtomicU32::new(0);
     loop {

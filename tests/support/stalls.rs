@@ -1,7 +1,8 @@
-//! Detects machine stalls: periods in which a process is slow to start, because others have the processor.
+//! Detects machine stalls: periods in which a process is slow to start, because others have the
+//! processor.
 //!
-//! A time limit that is missed by more than the stalls fails the test. If the stalls explain the miss, the test has
-//! proved nothing, and is reported as skipped.
+//! A time limit that is missed by more than the stalls fails the test. If the stalls explain the
+//! miss, the test has proved nothing, and is reported as skipped.
 
 use std::num::NonZero;
 use std::path::Path;
@@ -12,7 +13,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use nix::libc;
 
-/// The time between two probes. A shorter time would cost the tests more than a few percent of each processor.
+/// The time between two probes. A shorter time would cost the tests more than a few percent of each
+/// processor.
 const INTERVAL: Duration = Duration::from_millis(25);
 
 /// A probe that ends later than this counts as a stall. On an idle machine it takes about 1 ms.
@@ -26,8 +28,8 @@ type Stall = (SystemTime, SystemTime);
 
 static STALLS: Mutex<Vec<Stall>> = Mutex::new(Vec::new());
 
-/// Starts the detector, unless it is running. It has one thread per processor, because each processor has its
-/// own run queue and can stall alone.
+/// Starts the detector, unless it is running. It has one thread per processor, because each
+/// processor has its own run queue and can stall alone.
 pub(crate) fn watch() {
     static WATCHED: Once = Once::new();
     WATCHED.call_once(|| {
@@ -43,7 +45,8 @@ pub(crate) fn watch() {
     });
 }
 
-/// The total stall time between `from` and `to`. Stalls before the first call of `watch` are not known.
+/// The total stall time between `from` and `to`. Stalls before the first call of `watch` are not
+/// known.
 pub(crate) fn between(from: SystemTime, to: SystemTime) -> Duration {
     let mut seen = STALLS.lock().expect("not poisoned").clone();
     seen.retain(|(began, ended)| *ended > from && *began < to);
@@ -70,8 +73,8 @@ pub(crate) fn assert_within(what: &str, start: Instant, limit: Duration) {
     assert_in_time(&format!("{what} took {took:?}"), took.saturating_sub(limit), since(start));
 }
 
-/// Like [`assert_within`], for a limit so tight that a busy machine may miss it in any one try. `trial` returns the
-/// moment from which the limit counts, and must meet it once in five tries.
+/// Like [`assert_within`], for a limit so tight that a busy machine may miss it in any one try.
+/// `trial` returns the moment from which the limit counts, and must meet it once in five tries.
 #[allow(dead_code)] // Not used by the other test programs.
 #[track_caller]
 pub(crate) fn assert_once_within(what: &str, limit: Duration, mut trial: impl FnMut() -> Instant) {
@@ -80,7 +83,8 @@ pub(crate) fn assert_once_within(what: &str, limit: Duration, mut trial: impl Fn
     }
 }
 
-/// Asserts that `what` was not `late`. If it was, but by no more than the machine `stalled`, reports the test as skipped.
+/// Asserts that `what` was not `late`. If it was, but by no more than the machine `stalled`,
+/// reports the test as skipped.
 #[track_caller]
 pub(crate) fn assert_in_time(what: &str, late: Duration, stalled: Duration) {
     let facts = format!("{what}, which is {late:?} too long; the machine stalled for {stalled:?}");
@@ -91,8 +95,8 @@ pub(crate) fn assert_in_time(what: &str, late: Duration, stalled: Duration) {
     }
 }
 
-/// Repeats a `trial` that returns `None` if the machine was too slow for its set-up. If that happens each time, reports
-/// the test as skipped.
+/// Repeats a `trial` that returns `None` if the machine was too slow for its set-up. If that
+/// happens each time, reports the test as skipped.
 #[allow(dead_code)] // Not used by the other test programs.
 pub(crate) fn until_conclusive<T>(mut trial: impl FnMut() -> Option<T>) -> Option<T> {
     const TRIES: u32 = 10;
@@ -103,7 +107,8 @@ pub(crate) fn until_conclusive<T>(mut trial: impl FnMut() -> Option<T>) -> Optio
     result
 }
 
-/// Starts a process. A thread that only sleeps would miss most stalls, because the scheduler favours it.
+/// Starts a process. A thread that only sleeps would miss most stalls, because the scheduler
+/// favours it.
 fn probe(program: &Path) {
     let due = SystemTime::now() + INTERVAL;
     thread::sleep(INTERVAL);

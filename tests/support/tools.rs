@@ -14,7 +14,8 @@ pub(crate) fn find(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// Whether the tests run as root, possibly in a user namespace. If not, reports the test as skipped.
+/// Whether the tests run as root, possibly in a user namespace. If not, reports the test as
+/// skipped.
 pub(crate) fn root() -> bool {
     let root = nix::unistd::geteuid().is_root();
     if !root {
@@ -23,8 +24,8 @@ pub(crate) fn root() -> bool {
     root
 }
 
-/// Finds a Python binary, or reports the test as skipped. Ignores shim scripts, which are slow and at first
-/// appear as shell processes.
+/// Finds a Python binary, or reports the test as skipped. Ignores shim scripts, which are slow and
+/// at first appear as shell processes.
 pub(crate) fn python() -> Option<String> {
     let runs = |program: &PathBuf| {
         if std::fs::read(program).is_ok_and(|bytes| bytes.starts_with(b"#!")) {
@@ -44,5 +45,8 @@ pub(crate) fn python() -> Option<String> {
 
 pub(super) fn all(name: &str) -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).map(|folder| folder.join(name)).filter(|file| file.is_file()).collect()
+    std::env::split_paths(&path)
+        .map(|folder| folder.join(name))
+        .filter(|file| file.is_file())
+        .collect()
 }

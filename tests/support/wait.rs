@@ -3,12 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The timeout for events that should happen immediately. It is generous because all tests may share two busy
-/// cores, and only a failing test waits this long.
+/// The timeout for events that should happen immediately. It is generous because all tests may
+/// share two busy cores, and only a failing test waits this long.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
-/// The pause between two checks of a condition. It grows with the time since `began`, because many tests poll
-/// at once and a check may read all of /proc.
+/// The pause between two checks of a condition. It grows with the time since `began`, because many
+/// tests poll at once and a check may read all of /proc.
 fn poll_interval(began: Instant) -> Duration {
     (began.elapsed() / 10).clamp(Duration::from_millis(3), Duration::from_millis(25))
 }
@@ -33,7 +33,8 @@ pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut check: impl FnMut() -
     }
 }
 
-/// Like [`wait_until`] with [`SOON`], but checks often however long it waits, because the moment matters.
+/// Like [`wait_until`] with [`SOON`], but checks often however long it waits, because the moment
+/// matters.
 #[track_caller]
 pub(crate) fn watch_until(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
@@ -45,7 +46,8 @@ pub(crate) fn watch_until(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Asserts that `condition` stays true for `length`.
 ///
-/// This is the one place where a test waits for a fixed time: no event shows that something does *not* happen.
+/// This is the one place where a test waits for a fixed time: no event shows that something does
+/// *not* happen.
 #[track_caller]
 pub(crate) fn stays(what: &str, length: Duration, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();

@@ -29,8 +29,8 @@ struct Bystander {
 }
 
 impl Bystanders {
-    /// Starts three bystanders: a calling script, which leads the process group that the wrapper will join;
-    /// another member of that group; and the leader of a separate group.
+    /// Starts three bystanders: a calling script, which leads the process group that the wrapper
+    /// will join; another member of that group; and the leader of a separate group.
     pub(crate) fn start(dir: &Path, owner: &str) -> Self {
         let mut bystanders = Self { dir: dir.to_owned(), children: Vec::new(), all: Vec::new() };
         bystanders.add("the calling script", owner, 0);
@@ -96,7 +96,9 @@ impl Bystanders {
 
 impl Bystander {
     fn violation(&self) -> Option<String> {
-        let Some(process) = &self.process else { return Some(format!("{} never started", self.who)) };
+        let Some(process) = &self.process else {
+            return Some(format!("{} never started", self.who));
+        };
         if process.is_dead() {
             return Some(format!("{} is dead", self.who));
         }

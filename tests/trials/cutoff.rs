@@ -1,4 +1,5 @@
-//! The further rules for a job that is ended under its lock: by `--time-limit`, or by `stop --force`.
+//! The further rules for a job that is ended under its lock: by `--time-limit`, or by
+//! `stop --force`.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -25,10 +26,17 @@ pub(crate) fn deadline(fixture: &Fixture<'_>, progress: &Progress) -> Option<Dea
         )
     };
     let nominal = term_by + plan.kill_after? + SLACK;
-    Some(Deadline { what, certain: nominal, nominal, stalls_count_from: term_by, is_lease_end: false })
+    Some(Deadline {
+        what,
+        certain: nominal,
+        nominal,
+        stalls_count_from: term_by,
+        is_lease_end: false,
+    })
 }
 
-/// Whether a run may end so after `fault`. A wrapper that was stopped may have lost its lease first.
+/// Whether a run may end so after `fault`. A wrapper that was stopped may have lost its lease
+/// first.
 pub(crate) fn allows(fault: Fault, status: ExitStatus) -> bool {
     let timed_out = status.code() == Some(124);
     let was_ended = matches!(status.signal(), Some(SIGTERM | SIGKILL));

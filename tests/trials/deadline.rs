@@ -60,7 +60,8 @@ impl Deadline {
             stalls_count_from,
             is_lease_end: true,
         };
-        // If the lock was released and taken before the lease expired, that earlier time is the deadline.
+        // If the lock was released and taken before the lease expired, that earlier time is the
+        // deadline.
         Some(match progress.taken_by {
             Some(taken) if taken < expired => {
                 Self { what: "another client had the lock", certain: taken, ..deadline }

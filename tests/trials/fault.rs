@@ -120,15 +120,23 @@ impl Fault {
             && !matches!(self, Self::LimitStopped | Self::ForceStopped)
     }
 
-    /// Whether the wrapper survives this fault and must report a lost lock. `was_free` says whether the lock
-    /// was taken by another client, stolen or deleted.
+    /// Whether the wrapper survives this fault and must report a lost lock. `was_free` says whether
+    /// the lock was taken by another client, stolen or deleted.
     pub(crate) fn loses_the_lock(self, was_free: bool) -> bool {
         use Fault::{
-            BlackHole, Deleted, GuardHeld, PauseLong, RedisKill, RedisStop, Stolen, Trickle, WrapperStop,
+            BlackHole, Deleted, GuardHeld, PauseLong, RedisKill, RedisStop, Stolen, Trickle,
+            WrapperStop,
         };
         let can_lose_it = matches!(
             self,
-            BlackHole | Deleted | GuardHeld | PauseLong | RedisStop | Stolen | Trickle | WrapperStop
+            BlackHole
+                | Deleted
+                | GuardHeld
+                | PauseLong
+                | RedisStop
+                | Stolen
+                | Trickle
+                | WrapperStop
         );
         self == RedisKill || can_lose_it && was_free
     }
@@ -136,11 +144,19 @@ impl Fault {
     /// Whether the fault can be injected as soon as the wrapper has started, before there is a job.
     pub(crate) fn may_come_early(self) -> bool {
         use Fault::{
-            BlackHole, GuardKill, GuardStop, RedisKill, RedisStop, Trickle, WrapperKill, WrapperStop,
+            BlackHole, GuardKill, GuardStop, RedisKill, RedisStop, Trickle, WrapperKill,
+            WrapperStop,
         };
         matches!(
             self,
-            BlackHole | GuardKill | GuardStop | RedisKill | RedisStop | Trickle | WrapperKill | WrapperStop
+            BlackHole
+                | GuardKill
+                | GuardStop
+                | RedisKill
+                | RedisStop
+                | Trickle
+                | WrapperKill
+                | WrapperStop
         )
     }
 }

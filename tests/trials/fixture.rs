@@ -1,5 +1,5 @@
-//! The fixture of one trial: a private Redis, bystanders, a run, and a thread that watches the job. Dropping
-//! it cleans up everything, whether the trial passed, failed or was interrupted.
+//! The fixture of one trial: a private Redis, bystanders, a run, and a thread that watches the job.
+//! Dropping it cleans up everything, whether the trial passed, failed or was interrupted.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
@@ -111,7 +111,19 @@ impl<'a> Fixture<'a> {
             bystanders.wait_for_child();
         }
         let events = vec![(launched, format!("wrapper {} starts", wrapper.id()))];
-        Self { plan, context, tree, watch, bystanders, proxy, server, marker, wrapper, started, events }
+        Self {
+            plan,
+            context,
+            tree,
+            watch,
+            bystanders,
+            proxy,
+            server,
+            marker,
+            wrapper,
+            started,
+            events,
+        }
     }
 
     /// When the wrapper was started.
@@ -135,7 +147,9 @@ impl<'a> Fixture<'a> {
         while !condition(self) {
             check_interrupted()?;
             if end.left().is_zero() {
-                return Err(TrialError::Setup(format!("timed out after {limit:?} waiting for: {what}")));
+                return Err(TrialError::Setup(format!(
+                    "timed out after {limit:?} waiting for: {what}"
+                )));
             }
             // Poll, because an arbitrary condition has no event to wait for.
             thread::sleep(Duration::from_millis(1));
@@ -163,7 +177,8 @@ impl<'a> Fixture<'a> {
         let stopped = |(pid, started): (i32, u64)| {
             Stat::read(pid).is_some_and(|stat| stat.started == started && stat.state == 'T')
         };
-        stopped((self.wrapper.id().cast_signed(), self.started)) && self.tree.guard().is_some_and(stopped)
+        stopped((self.wrapper.id().cast_signed(), self.started))
+            && self.tree.guard().is_some_and(stopped)
     }
 
     /// The wrapper's status, once it has ended.
@@ -228,7 +243,9 @@ fn wrapper_command(plan: &Plan, context: &Context, log: Option<&str>, marker: &s
         words.extend(["env", "-i"].map(str::to_owned));
     }
     let on_term = &format!("{:?}", plan.job.on_term);
-    words.extend([&program, roles::JOB, marker, &context.owner, plan.job.shape, on_term].map(str::to_owned));
+    words.extend(
+        [&program, roles::JOB, marker, &context.owner, plan.job.shape, on_term].map(str::to_owned),
+    );
     if let Some(log) = log {
         let mut command = Command::new("sh");
         command.args(["-c", WITH_A_CHILD, "sh", &program, roles::BYSTANDER, &context.owner, log]);

@@ -1,8 +1,9 @@
 //! Reads the leases that Redis has granted from its append-only file.
 //!
-//! Redis writes the file before it replies, even with `appendfsync no`, and records expiry as an absolute
-//! time. So the file has every lease that a client knows of, and it can be read while Redis is stopped or
-//! dead. A query could miss a renewal that happens between the query and the fault.
+//! Redis writes the file before it replies, even with `appendfsync no`, and records expiry as an
+//! absolute time. So the file has every lease that a client knows of, and it can be read while
+//! Redis is stopped or dead. A query could miss a renewal that happens between the query and the
+//! fault.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,11 +25,13 @@ pub(crate) enum Change {
 
 /// All changes of `key`, in order. `dir` is the server's directory.
 pub(crate) fn changes(dir: &Path, key: &str) -> Vec<Change> {
-    let commands = files(dir).into_iter().flat_map(|file| commands(&fs::read(file).unwrap_or_default()));
+    let commands =
+        files(dir).into_iter().flat_map(|file| commands(&fs::read(file).unwrap_or_default()));
     commands.filter_map(|words| change(&words, key.as_bytes())).collect()
 }
 
-/// The end of the last lease (Unix time in ms), ignoring all changes from the time that `foreign` was set.
+/// The end of the last lease (Unix time in ms), ignoring all changes from the time that `foreign`
+/// was set.
 pub(crate) fn last_lease(changes: &[Change], foreign: &[u8]) -> Option<i64> {
     let ours = changes.iter().take_while(|change| !is_foreign(change, foreign));
     let ends = ours.filter_map(|change| match change {
@@ -59,7 +62,8 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Parses an append-only file, ignoring an incomplete last command. A command is `*N`, then N times `$LENGTH` and a word.
+/// Parses an append-only file, ignoring an incomplete last command. A command is `*N`, then N times
+/// `$LENGTH` and a word.
 fn commands(bytes: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let mut found = Vec::new();
     let mut rest = bytes;
@@ -95,7 +99,9 @@ fn change(words: &[Vec<u8>], key: &[u8]) -> Option<Change> {
             let until = option.and_then(|at| unix_ms(rest.get(at + 1)?));
             Some(Change::Set { value: rest.get(1)?.clone(), until })
         }
-        b"PEXPIREAT" if rest.first()? == key => Some(Change::Extended { until: unix_ms(rest.get(1)?)? }),
+        b"PEXPIREAT" if rest.first()? == key => {
+            Some(Change::Extended { until: unix_ms(rest.get(1)?)? })
+        }
         b"DEL" | b"UNLINK" if rest.iter().any(|word| word == key) => Some(Change::Gone),
         _ => None,
     }

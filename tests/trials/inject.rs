@@ -25,7 +25,11 @@ impl Progress {
             Plant::StraySignal => fixture.bystanders.send_stray_signal(),
             Plant::TouchedKey => {
                 let touch = ["PEXPIRE", KEY, FOREIGN_TTL];
-                fixture.server.redis.try_query::<i64>(&touch).map_err(|error| setup_error(&error))?;
+                fixture
+                    .server
+                    .redis
+                    .try_query::<i64>(&touch)
+                    .map_err(|error| setup_error(&error))?;
             }
             _ => {}
         }
@@ -33,13 +37,19 @@ impl Progress {
     }
 
     /// Carries out one step.
-    pub(crate) fn execute(&mut self, fixture: &mut Fixture<'_>, action: Action) -> Result<(), TrialError> {
+    pub(crate) fn execute(
+        &mut self,
+        fixture: &mut Fixture<'_>,
+        action: Action,
+    ) -> Result<(), TrialError> {
         if self.next <= 3 || self.next == fixture.plan.steps.len() {
             fixture.log_event(format!("{action:?}"));
         }
         match action {
             Action::Signal(who, signal) => fixture.signal(who, signal),
-            Action::Network(mode) => fixture.proxy.as_ref().expect("planned with a proxy").set(mode),
+            Action::Network(mode) => {
+                fixture.proxy.as_ref().expect("planned with a proxy").set(mode)
+            }
             Action::RedisStop => {
                 fixture.server.pause();
                 self.redis_is_up = false;
@@ -55,8 +65,8 @@ impl Progress {
             Action::Watch => {}
             Action::StopForce => {
                 let (program, url) = (&fixture.context.program, fixture.server.url());
-                let stop =
-                    Run::of(program, ["stop", "--force", "--wait", "0", KEY]).env("REDLOCK_RUN_URL", url);
+                let stop = Run::of(program, ["stop", "--force", "--wait", "0", KEY])
+                    .env("REDLOCK_RUN_URL", url);
                 let said = stop.finish().stderr_text();
                 self.forced_by = Some(Moment::now());
                 fixture.log_event(format!("stop: {said:?}"));
@@ -64,7 +74,11 @@ impl Progress {
             Action::Steal | Action::Delete => {
                 let set = ["SET", KEY, FOREIGN, "PX", FOREIGN_TTL];
                 let words = if matches!(action, Action::Steal) { &set[..] } else { &["DEL", KEY] };
-                fixture.server.redis.try_query::<redis::Value>(words).map_err(|error| setup_error(&error))?;
+                fixture
+                    .server
+                    .redis
+                    .try_query::<redis::Value>(words)
+                    .map_err(|error| setup_error(&error))?;
                 self.broken_by = Some(Moment::now());
             }
         }

@@ -9,7 +9,8 @@ use crate::fault::{Action, Anchor, Fault, Target};
 use crate::support::Mode;
 use crate::support::rng::Rng;
 
-/// The job of a trial. `shape` names its process tree (see `roles.rs`); `processes` counts its long-lived processes.
+/// The job of a trial. `shape` names its process tree (see `roles.rs`); `processes` counts its
+/// long-lived processes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Job {
     pub(crate) shape: &'static str,
@@ -53,8 +54,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Draws trial `number` of `seed`. Faults are dealt from `deck`, which is reshuffled when it is used up,
-    /// so that all occur equally often.
+    /// Draws trial `number` of `seed`. Faults are dealt from `deck`, which is reshuffled when it is
+    /// used up, so that all occur equally often.
     pub(crate) fn draw(seed: u64, number: u64, deck: &[Fault]) -> Self {
         let (round, card) = ((number - 1) / deck.len() as u64, (number - 1) % deck.len() as u64);
         let mut deck = deck.to_vec();
@@ -92,11 +93,14 @@ impl Plan {
         plan
     }
 
-    /// A documented limitation: if the guard is killed, a wrapper with earlier children cannot distinguish
-    /// their orphans from a process of the job that has left its group and cleared its environment.
+    /// A documented limitation: if the guard is killed, a wrapper with earlier children cannot
+    /// distinguish their orphans from a process of the job that has left its group and cleared its
+    /// environment.
     fn hides_from_the_wrapper(&self) -> bool {
         let job = self.job;
-        self.fault == Fault::GuardKill && job.empty_env && matches!(job.shape, "daemon" | "nested-daemons")
+        self.fault == Fault::GuardKill
+            && job.empty_env
+            && matches!(job.shape, "daemon" | "nested-daemons")
     }
 
     fn draw_steps(&mut self, rng: &mut Rng) {
@@ -117,25 +121,37 @@ impl Plan {
                 ]
             }
             Fault::GuardKill => vec![(at_once, Action::Signal(Target::Guard, Signal::SIGKILL))],
-            Fault::GuardStop => {
-                [at_once, any / 4, any / 2].map(|at| (at, Action::Signal(Target::Guard, stop))).into()
-            }
+            Fault::GuardStop => [at_once, any / 4, any / 2]
+                .map(|at| (at, Action::Signal(Target::Guard, stop)))
+                .into(),
             Fault::GuardHeld => self.hold_the_guard(),
             Fault::PauseShort => {
                 let length = rng.length(self.renewal() / 10..self.renewal());
-                vec![(at_once, Action::Signal(both, stop)), (length, Action::Signal(resume_order, resume))]
+                vec![
+                    (at_once, Action::Signal(both, stop)),
+                    (length, Action::Signal(resume_order, resume)),
+                ]
             }
             Fault::PauseLong => {
-                vec![(at_once, Action::Signal(both, stop)), (longer, Action::Signal(resume_order, resume))]
+                vec![
+                    (at_once, Action::Signal(both, stop)),
+                    (longer, Action::Signal(resume_order, resume)),
+                ]
             }
             Fault::RedisKill => vec![(at_once, Action::RedisKill)],
             Fault::RedisStop => vec![(at_once, Action::RedisStop), (any, Action::RedisCont)],
             Fault::BlackHole => {
-                vec![(at_once, Action::Network(Mode::BlackHole)), (longest, Action::Network(Mode::Pass))]
+                vec![
+                    (at_once, Action::Network(Mode::BlackHole)),
+                    (longest, Action::Network(Mode::Pass)),
+                ]
             }
             Fault::Trickle => {
                 let apart = rng.length(Duration::from_millis(5)..Duration::from_millis(300));
-                vec![(at_once, Action::Network(Mode::Trickle(apart))), (longest, Action::Network(Mode::Pass))]
+                vec![
+                    (at_once, Action::Network(Mode::Trickle(apart))),
+                    (longest, Action::Network(Mode::Pass)),
+                ]
             }
             Fault::Stolen => vec![(at_once, Action::Steal)],
             Fault::Deleted => vec![(at_once, Action::Delete)],
@@ -143,8 +159,8 @@ impl Plan {
                 self.draw_cutoff(rng, any)
             }
             Fault::FrozenStart => {
-                // The reply is delayed by `late`, so the stop comes either before the wrapper receives it or
-                // while the wrapper starts the job.
+                // The reply is delayed by `late`, so the stop comes either before the wrapper
+                // receives it or while the wrapper starts the job.
                 let late = rng.length(Duration::from_millis(10)..Duration::from_millis(60));
                 self.proxy = Some(Mode::Delay(late));
                 self.anchor = Anchor::Key;
@@ -162,10 +178,11 @@ impl Plan {
         }
     }
 
-    /// Ends the job under its lock, with a `--kill-after` that may be longer than the lease. A wrapper that is to be
-    /// stopped stays so for `pause`.
+    /// Ends the job under its lock, with a `--kill-after` that may be longer than the lease. A
+    /// wrapper that is to be stopped stays so for `pause`.
     fn draw_cutoff(&mut self, rng: &mut Rng, pause: Duration) -> Vec<(Duration, Action)> {
-        self.kill_after = Some(Duration::from_millis(if rng.chance(20) { 0 } else { rng.number(50..1500) }));
+        self.kill_after =
+            Some(Duration::from_millis(if rng.chance(20) { 0 } else { rng.number(50..1500) }));
         let mut steps = vec![(Duration::ZERO, Action::StopForce)];
         if matches!(self.fault, Fault::TimeLimit | Fault::LimitStopped) {
             // The limit may come while the job is still starting its processes.
@@ -183,9 +200,10 @@ impl Plan {
 
     /// How long after the first step a job that is cut off gets KILL; zero for other faults.
     pub(crate) fn cutoff_takes(&self) -> Duration {
-        let is_cut_off =
-            self.time_limit.is_some() || matches!(self.fault, Fault::StopForce | Fault::ForceStopped);
-        self.time_limit.unwrap_or_default() + self.kill_after.filter(|_| is_cut_off).unwrap_or_default()
+        let is_cut_off = self.time_limit.is_some()
+            || matches!(self.fault, Fault::StopForce | Fault::ForceStopped);
+        self.time_limit.unwrap_or_default()
+            + self.kill_after.filter(|_| is_cut_off).unwrap_or_default()
     }
 
     /// Cuts off Redis, and stops the guard every 2 ms until well after the lease ends.
@@ -201,7 +219,8 @@ impl Plan {
         steps
     }
 
-    /// The time between TERM and KILL when the lease ends: min(--kill-after, TTL/2), else min(5 s, TTL/4).
+    /// The time between TERM and KILL when the lease ends: min(--kill-after, TTL/2), else min(5 s,
+    /// TTL/4).
     pub(crate) fn grace(&self) -> Duration {
         match self.kill_after {
             Some(given) => given.min(self.ttl / 2),
@@ -209,7 +228,8 @@ impl Plan {
         }
     }
 
-    /// The time between KILL and the end of the lease. It follows the documentation, independently of the program's code.
+    /// The time between KILL and the end of the lease. It follows the documentation, independently
+    /// of the program's code.
     pub(crate) fn margin(&self) -> Duration {
         let drift = self.ttl / 100 + Duration::from_millis(2);
         drift + (self.ttl / 40).clamp(Duration::from_millis(25), Duration::from_millis(500))
@@ -222,16 +242,22 @@ impl Plan {
 }
 
 fn draw_job(rng: &mut Rng) -> Job {
-    let shapes =
-        [("single", 1), ("tree", 4), ("daemon", 2), ("nested-daemons", 4), ("memory", 2), ("forking", 2)];
+    let shapes = [
+        ("single", 1),
+        ("tree", 4),
+        ("daemon", 2),
+        ("nested-daemons", 4),
+        ("memory", 2),
+        ("forking", 2),
+    ];
     let (shape, processes) = rng.one_of(&shapes);
     let on_term = rng.one_of(&[OnTerm::AllEnd, OnTerm::AllStay, OnTerm::OthersStay]);
     Job { shape, processes, on_term, empty_env: rng.chance(30) }
 }
 
 impl Job {
-    /// Whether one TERM to the job's group and to the guard's children ends the whole job. That TERM does not
-    /// reach a grandchild that has started its own session.
+    /// Whether one TERM to the job's group and to the guard's children ends the whole job. That
+    /// TERM does not reach a grandchild that has started its own session.
     pub(crate) fn ends_at_term(self) -> bool {
         self.on_term == OnTerm::AllEnd && self.shape != "nested-daemons"
     }

@@ -1,5 +1,5 @@
-//! Runs one trial: executes the plan's steps on time, and tries to take the lock as another client would,
-//! until the result is known.
+//! Runs one trial: executes the plan's steps on time, and tries to take the lock as another client
+//! would, until the result is known.
 
 use std::thread;
 use std::time::Duration;
@@ -27,7 +27,8 @@ const LINGER: Duration = Duration::from_millis(60);
 const FAST_POLL: Duration = Duration::from_micros(300);
 const SLOW_POLL: Duration = Duration::from_millis(4);
 
-/// The remaining lease (ms) below which the lock is polled fast, and below which the job is watched closely.
+/// The remaining lease (ms) below which the lock is polled fast, and below which the job is watched
+/// closely.
 const POLL_FAST_BELOW: i64 = 25;
 const WATCH_CLOSELY_BELOW: i64 = 250;
 
@@ -62,7 +63,8 @@ pub(crate) struct Progress {
 impl Progress {
     /// Runs the trial to the point at which it can be judged.
     pub(crate) fn run(fixture: &mut Fixture<'_>) -> Result<Self, TrialError> {
-        let mut progress = Self { clock: Some(WallClock::read()), redis_is_up: true, ..Self::default() };
+        let mut progress =
+            Self { clock: Some(WallClock::read()), redis_is_up: true, ..Self::default() };
         reach_anchor(fixture)?;
         let start = Moment::now() + fixture.plan.delay;
         let mut redis = fixture.server.redis.connect().map_err(|error| setup_error(&error))?;
@@ -75,7 +77,8 @@ impl Progress {
                 return Ok(progress);
             }
             progress.end_surviving_run(fixture, start);
-            let next = fixture.plan.steps.get(progress.next).map(|(after, _)| (start + *after).left());
+            let next =
+                fixture.plan.steps.get(progress.next).map(|(after, _)| (start + *after).left());
             // Sleep until the next step or the next check of the key.
             thread::sleep(next.map_or(pause, |left| left.min(pause)));
         }
@@ -118,11 +121,14 @@ impl Progress {
         if !self.redis_is_up {
             let left = self.lease_end(fixture).map(Moment::left);
             fixture.watch.closely(
-                left.is_some_and(|left| left.as_millis() < WATCH_CLOSELY_BELOW.unsigned_abs().into()),
+                left.is_some_and(|left| {
+                    left.as_millis() < WATCH_CLOSELY_BELOW.unsigned_abs().into()
+                }),
             );
             return Ok(SLOW_POLL);
         }
-        let left: i64 = redis::cmd("PTTL").arg(KEY).query(redis).map_err(|error| setup_error(&error))?;
+        let left: i64 =
+            redis::cmd("PTTL").arg(KEY).query(redis).map_err(|error| setup_error(&error))?;
         fixture.watch.closely(left < WATCH_CLOSELY_BELOW);
         if left > POLL_FAST_BELOW {
             return Ok(SLOW_POLL);
@@ -179,7 +185,8 @@ impl Progress {
         let end = if self.redis_is_up {
             self.taken_by
         } else {
-            // Redis was killed, so the lock cannot be taken. Use the end of the last granted lease instead.
+            // Redis was killed, so the lock cannot be taken. Use the end of the last granted lease
+            // instead.
             self.lease_end(fixture).or(self.injected_at)
         };
         let Some(end) = end.max(self.resumed_by.filter(|_| end.is_some())) else { return false };
@@ -199,7 +206,8 @@ fn reach_anchor(fixture: &mut Fixture<'_>) -> Result<(), TrialError> {
     match fixture.plan.anchor {
         Anchor::Launch => {}
         Anchor::Key => {
-            fixture.wait_until("the lock is taken", SOON, |fixture| !fixture.changes().is_empty())?;
+            fixture
+                .wait_until("the lock is taken", SOON, |fixture| !fixture.changes().is_empty())?;
         }
         Anchor::Job => {
             let wanted = fixture.plan.job.processes;
@@ -207,14 +215,19 @@ fn reach_anchor(fixture: &mut Fixture<'_>) -> Result<(), TrialError> {
                 fixture.tree.living().len() >= wanted || fixture.wrapper_status().is_some()
             })?;
             if fixture.tree.processes().len() < wanted {
-                return Err(TrialError::Setup(format!("the run exited without a job: {}", fixture.stderr())));
+                return Err(TrialError::Setup(format!(
+                    "the run exited without a job: {}",
+                    fixture.stderr()
+                )));
             }
             fixture.log_event(format!("the job has started: {:?}", pids(fixture)));
         }
     }
-    let needs_guard = |action: &Action| matches!(action, Action::Signal(who, _) if *who != Target::Wrapper);
+    let needs_guard =
+        |action: &Action| matches!(action, Action::Signal(who, _) if *who != Target::Wrapper);
     if fixture.plan.steps.iter().any(|(_, action)| needs_guard(action)) {
-        fixture.wait_until("the guard has started", SOON, |fixture| fixture.tree.guard().is_some())?;
+        fixture
+            .wait_until("the guard has started", SOON, |fixture| fixture.tree.guard().is_some())?;
     }
     Ok(())
 }

@@ -11,7 +11,8 @@ use crate::verdict::{Cause, Margin, Verdict};
 pub(crate) struct Report {
     rows: BTreeMap<Fault, Row>,
     worst: Option<(Span, u64)>,
-    /// Trials in which a process lived too long, by cause: SIGKILL was pending, or the machine stalled.
+    /// Trials in which a process lived too long, by cause: SIGKILL was pending, or the machine
+    /// stalled.
     kill_pending: u64,
     stalled: u64,
     /// Trials that have no verdict.
@@ -39,7 +40,8 @@ impl Report {
         self.stalled += u64::from(verdict.cause == Some(Cause::Stalled));
         row.without_job += u64::from(!verdict.had_job);
         let Some(margin) = verdict.margin else { return };
-        // Trials of one fault can have different kinds of deadline. Prefer margins to the end of a lease.
+        // Trials of one fault can have different kinds of deadline. Prefer margins to the end of a
+        // lease.
         let rank = |margin: Margin| (!margin.to_lease_end, margin.at_least);
         if row.worst.is_none_or(|worst| rank(margin) < rank(worst)) {
             row.worst = Some(margin);
@@ -71,7 +73,8 @@ impl Report {
             );
         }
         let uncertain: u64 = self.rows.values().map(|row| row.uncertain).sum();
-        let (trials, violations, setup_failures) = (self.trials(), self.violations(), self.setup_failures);
+        let (trials, violations, setup_failures) =
+            (self.trials(), self.violations(), self.setup_failures);
         println!(
             "{trials} trials, {violations} violations, {uncertain} uncertain, {setup_failures} without a verdict"
         );
@@ -88,6 +91,7 @@ impl Report {
 }
 
 fn show_margin(margin: Margin) -> String {
-    let to = if margin.to_lease_end { "" } else { " (to a deadline other than the end of a lease)" };
+    let to =
+        if margin.to_lease_end { "" } else { " (to a deadline other than the end of a lease)" };
     format!("{}{to}", margin.at_least)
 }

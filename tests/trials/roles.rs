@@ -1,7 +1,8 @@
 //! The jobs and bystanders of a trial. Each is this test program, re-executed in that role.
 //!
-//! Every process of a job carries the trial's marker in its argument list, from its `exec` to its end
-//! and through every `fork`: it can be recognised without its environment and without its parents.
+//! Every process of a job carries the trial's marker in its argument list, from its `exec` to its
+//! end and through every `fork`: it can be recognised without its environment and without its
+//! parents.
 
 use std::io::Write as _;
 use std::os::fd::AsFd as _;
@@ -52,8 +53,8 @@ fn start_time(pid: i32) -> Option<String> {
     text.rsplit_once(')')?.1.split_whitespace().nth(19).map(str::to_owned)
 }
 
-/// Logs every catchable signal to the file `log`, one per line, until the trial program exits. The file is
-/// created after signals are blocked, so its existence shows that the bystander is ready.
+/// Logs every catchable signal to the file `log`, one per line, until the trial program exits. The
+/// file is created after signals are blocked, so its existence shows that the bystander is ready.
 pub(crate) fn run_bystander(owner: &str, log: &str) -> ! {
     SigSet::all().thread_block().expect("to block signals");
     let signals = SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK).expect("a signalfd");

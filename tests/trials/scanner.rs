@@ -1,7 +1,9 @@
-//! Scans `/proc` repeatedly to find the processes of each trial's job. One thread does this for all trials.
+//! Scans `/proc` repeatedly to find the processes of each trial's job. One thread does this for all
+//! trials.
 //!
-//! A process belongs to a job if its arguments contain the trial's marker but not the program under test. That excludes the
-//! wrapper, which has the whole command line. The guard is known by its name, and by its parent's arguments.
+//! A process belongs to a job if its arguments contain the trial's marker but not the program under
+//! test. That excludes the wrapper, which has the whole command line. The guard is known by its
+//! name, and by its parent's arguments.
 
 use std::collections::HashMap;
 use std::fs;
@@ -12,7 +14,8 @@ use std::time::Duration;
 use crate::moment::Moment;
 use crate::tree::{Sample, Tree};
 
-/// SIGKILL in the mask of pending signals. The process dies when it is next scheduled, and runs no more of its own code.
+/// SIGKILL in the mask of pending signals. The process dies when it is next scheduled, and runs no
+/// more of its own code.
 const KILL_PENDING: u64 = 1 << 8;
 
 /// The guard's process name.
@@ -24,8 +27,8 @@ const PF_EXITING: u64 = 0x4;
 /// The pause between two scans. A scan takes about 5 ms of CPU time.
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// How long a new, unrelated process is checked again, because it may still exec and turn out to belong to a
-/// trial. After that, its arguments are no longer read.
+/// How long a new, unrelated process is checked again, because it may still exec and turn out to
+/// belong to a trial. After that, its arguments are no longer read.
 const EXEC_WINDOW: Duration = Duration::from_secs(1);
 
 /// Scans `/proc` and records the processes in each trial's tree.
@@ -124,13 +127,21 @@ impl Scanner {
         self.done.notify_all();
     }
 
-    fn classify(&self, pid: i32, stat: &Stat, trees: &[(String, Arc<Tree>)], since: Moment) -> Class {
-        // The guard's child has the guard's name too, until it executes the job. Its parent has no marker.
+    fn classify(
+        &self,
+        pid: i32,
+        stat: &Stat,
+        trees: &[(String, Arc<Tree>)],
+        since: Moment,
+    ) -> Class {
+        // The guard's child has the guard's name too, until it executes the job. Its parent has no
+        // marker.
         let is_guard = stat.name == GUARD;
         let described = if is_guard { stat.parent } else { pid };
         let line = fs::read(format!("/proc/{described}/cmdline")).unwrap_or_default();
         let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
-        let Some((_, tree)) = trees.iter().find(|(marker, _)| words.contains(&marker.as_bytes())) else {
+        let Some((_, tree)) = trees.iter().find(|(marker, _)| words.contains(&marker.as_bytes()))
+        else {
             return if is_guard { Class::Wrapper } else { Class::Unrelated(since) };
         };
         if !words.contains(&self.program.as_bytes()) {

@@ -46,10 +46,13 @@ impl Settings {
             Some("no-guard") => Plant::NoGuard,
             Some("stray-signal") => Plant::StraySignal,
             Some("touched-key") => Plant::TouchedKey,
-            Some(_) => return Err("PLANT must be one of no-guard, stray-signal, touched-key".into()),
+            Some(_) => {
+                return Err("PLANT must be one of no-guard, stray-signal, touched-key".into());
+            }
         };
         let excuse_machine = match text("EXCUSE").as_deref() {
-            // A plain `cargo test` runs on any machine, and must not fail just because that is busy.
+            // A plain `cargo test` runs on any machine, and must not fail just because that is
+            // busy.
             None => text("N").is_none() && trial.is_none(),
             Some("machine") => true,
             Some(_) => return Err("EXCUSE must be machine or unset".into()),
@@ -115,16 +118,24 @@ impl Settings {
 }
 
 fn deck(faults: Option<&str>, plant: Plant) -> Result<Vec<Fault>, String> {
-    let find = |name: &str| FAULTS.iter().find(|(_, known)| *known == name).map(|(fault, _)| *fault);
+    let find =
+        |name: &str| FAULTS.iter().find(|(_, known)| *known == name).map(|(fault, _)| *fault);
     let mut deck = Vec::new();
     for name in faults.into_iter().flat_map(|names| names.split(',')) {
-        deck.push(find(name).ok_or_else(|| format!("FAULT={name} is unknown; choose from {}", names()))?);
+        deck.push(
+            find(name)
+                .ok_or_else(|| format!("FAULT={name} is unknown; choose from {}", names()))?,
+        );
     }
     if deck.is_empty() {
         deck = FAULTS.map(|(fault, _)| fault).into();
     }
     deck.retain(|fault| plant != Plant::NoGuard || fault.needs_no_guard());
-    if deck.is_empty() { Err("PLANT=no-guard leaves none of these faults".into()) } else { Ok(deck) }
+    if deck.is_empty() {
+        Err("PLANT=no-guard leaves none of these faults".into())
+    } else {
+        Ok(deck)
+    }
 }
 
 fn names() -> String {

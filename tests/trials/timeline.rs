@@ -8,7 +8,11 @@ use crate::progress::Progress;
 use crate::tree::MAX_LISTED;
 
 /// What happened, in milliseconds before and after the fault.
-pub(crate) fn render(fixture: &Fixture<'_>, progress: &Progress, lease_end: Option<Moment>) -> String {
+pub(crate) fn render(
+    fixture: &Fixture<'_>,
+    progress: &Progress,
+    lease_end: Option<Moment>,
+) -> String {
     let zero = progress.injected_at.unwrap_or_else(Moment::now);
     let mut events = fixture.events.clone();
     events.extend(lease_end.map(|at| (at, "the last lease ends".to_owned())));
@@ -23,9 +27,12 @@ pub(crate) fn render(fixture: &Fixture<'_>, progress: &Progress, lease_end: Opti
         events.extend(process.dead_by.map(|by| (by, note("seen dead"))));
     }
     let stalls = fixture.context.stalls.between(zero, Moment::now());
-    events.extend(stalls.into_iter().map(|(at, length)| (at, format!("the machine stalled for {length}"))));
+    events.extend(
+        stalls.into_iter().map(|(at, length)| (at, format!("the machine stalled for {length}"))),
+    );
     events.sort();
-    let lines = events.iter().map(|(at, what)| format!("    {:>12}  {what}\n", at.since(zero).to_string()));
+    let lines =
+        events.iter().map(|(at, what)| format!("    {:>12}  {what}\n", at.since(zero).to_string()));
     let stderr = fixture.stderr();
     let stderr = stderr.lines().map(|line| format!("    | {line}\n"));
     lines.chain(stderr).collect()

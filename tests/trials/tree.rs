@@ -29,7 +29,8 @@ pub(crate) struct JobProcess {
     pub(crate) first_seen: Moment,
     /// The start of the last sample that showed it alive. It was alive then or later.
     pub(crate) alive_at: Option<Moment>,
-    /// The start of the last sample that showed it alive without SIGKILL pending. It may have run code then.
+    /// The start of the last sample that showed it alive without SIGKILL pending. It may have run
+    /// code then.
     pub(crate) running_at: Option<Moment>,
     /// The end of the first sample that showed it dead. It was dead by then.
     pub(crate) dead_by: Option<Moment>,
@@ -98,7 +99,8 @@ impl Tree {
         self.processes().iter().filter_map(|process| process.alive_at).max()
     }
 
-    /// The time by which all known processes were certainly dead; `None` if one has not been seen dead.
+    /// The time by which all known processes were certainly dead; `None` if one has not been seen
+    /// dead.
     pub(crate) fn dead_by(&self) -> Option<Moment> {
         let processes = self.processes();
         let dead: Option<Vec<Moment>> = processes.iter().map(|process| process.dead_by).collect();

@@ -1,5 +1,5 @@
-//! The verdict on one trial. A process that was seen alive after the deadline is a *violation*, whatever the
-//! cause. If it was merely not yet seen dead, the result is *uncertain*.
+//! The verdict on one trial. A process that was seen alive after the deadline is a *violation*,
+//! whatever the cause. If it was merely not yet seen dead, the result is *uncertain*.
 
 use std::time::Duration;
 
@@ -35,11 +35,12 @@ pub(crate) struct Verdict {
     pub(crate) timeline: String,
 }
 
-/// A reason outside the program why a process lived too long. It is still a violation, unless `EXCUSE=machine` applies.
+/// A reason outside the program why a process lived too long. It is still a violation, unless
+/// `EXCUSE=machine` applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Every sample after the deadline showed SIGKILL pending: the kernel had not yet ended the process,
-    /// which may have been in a system call.
+    /// Every sample after the deadline showed SIGKILL pending: the kernel had not yet ended the
+    /// process, which may have been in a system call.
     KillPending,
     /// The machine stalled for at least as long as the process was late.
     Stalled,
@@ -86,7 +87,12 @@ pub(crate) fn run_trial(fixture: &mut Fixture<'_>) -> Result<Verdict, TrialError
 
 impl Verdict {
     /// Checks that no process of the job was alive when another client could have had the lock.
-    fn check_deadline(&mut self, fixture: &Fixture<'_>, progress: &Progress, lease_end: Option<Moment>) {
+    fn check_deadline(
+        &mut self,
+        fixture: &Fixture<'_>,
+        progress: &Progress,
+        lease_end: Option<Moment>,
+    ) {
         let Some(alive_at) = fixture.tree.alive_at() else { return };
         let Some(deadline) = Deadline::of(fixture.plan, progress, lease_end) else {
             self.violations.push("a job ran without a lease".into());
@@ -98,7 +104,9 @@ impl Verdict {
         }
         if alive_at > deadline.certain {
             self.report_late(fixture, &deadline, alive_at);
-        } else if let Some(cutoff) = cutoff::deadline(fixture, progress).filter(|it| alive_at > it.certain) {
+        } else if let Some(cutoff) =
+            cutoff::deadline(fixture, progress).filter(|it| alive_at > it.certain)
+        {
             self.report_late(fixture, &cutoff, alive_at);
         }
         match fixture.tree.dead_by() {
@@ -106,9 +114,12 @@ impl Verdict {
                 let at_least = deadline.nominal.since(dead_by);
                 self.margin = Some(Margin { at_least, to_lease_end: deadline.is_lease_end });
                 if at_least < Span(0) && alive_at <= deadline.certain {
-                    let (late, early) = (dead_by.since(deadline.nominal), deadline.nominal.since(alive_at));
-                    let known =
-                        format!("seen dead {late} after {}, and alive {early} before it", deadline.what);
+                    let (late, early) =
+                        (dead_by.since(deadline.nominal), deadline.nominal.since(alive_at));
+                    let known = format!(
+                        "seen dead {late} after {}, and alive {early} before it",
+                        deadline.what
+                    );
                     self.uncertain.push(known);
                 }
             }
@@ -123,7 +134,8 @@ impl Verdict {
     fn report_late(&mut self, fixture: &Fixture<'_>, deadline: &Deadline, alive_at: Moment) {
         let mut processes = fixture.tree.processes();
         processes.retain(|process| process.alive_at > Some(deadline.certain));
-        let may_have_run = processes.iter().any(|process| process.running_at > Some(deadline.certain));
+        let may_have_run =
+            processes.iter().any(|process| process.running_at > Some(deadline.certain));
         let by = alive_at.since(deadline.certain);
         let what = format!("{} alive {by} after {}", tree::list_pids(&processes), deadline.what);
         let stalled = fixture.context.stalls.total(deadline.stalls_count_from, alive_at);
@@ -140,11 +152,15 @@ impl Verdict {
         list.push(what + &remark);
     }
 
-    /// Checks that a harmless fault did not end the run, and that the lock became free after the wrapper was killed.
+    /// Checks that a harmless fault did not end the run, and that the lock became free after the
+    /// wrapper was killed.
     fn check_survival(&mut self, fixture: &Fixture<'_>, progress: &Progress) {
         let harmless = matches!(fixture.plan.fault, Fault::PauseShort | Fault::GuardStop);
         if harmless && !progress.survived {
-            self.report_unless_stalled(fixture, "the run did not survive a harmless fault".to_owned());
+            self.report_unless_stalled(
+                fixture,
+                "the run did not survive a harmless fault".to_owned(),
+            );
         }
         if progress.never_free {
             self.violations.push("the lock was never free although the wrapper was killed".into());
@@ -162,14 +178,20 @@ impl Verdict {
     }
 
     /// Checks that wrapper and guard exit after the job, and that no process remains.
-    fn check_exit(&mut self, fixture: &mut Fixture<'_>, progress: &Progress) -> Result<(), TrialError> {
+    fn check_exit(
+        &mut self,
+        fixture: &mut Fixture<'_>,
+        progress: &Progress,
+    ) -> Result<(), TrialError> {
         if let Some(proxy) = &fixture.proxy {
             proxy.set(crate::support::Mode::Pass);
         }
         fixture.signal(Target::WrapperThenGuard, Signal::SIGCONT);
-        // A wrapper that never started its job may wait forever for the lock, which the other client now holds.
+        // A wrapper that never started its job may wait forever for the lock, which the other
+        // client now holds.
         let had_job = self.had_job;
-        let ended = fixture.wait_until("", SOON, |fixture| !had_job || fixture.wrapper_status().is_some());
+        let ended =
+            fixture.wait_until("", SOON, |fixture| !had_job || fixture.wrapper_status().is_some());
         match ended {
             Err(TrialError::Setup(_)) => self.violations.push("the wrapper did not exit".into()),
             other => other?,
@@ -179,9 +201,11 @@ impl Verdict {
         let was_free = progress.taken_by.or(progress.broken_by).is_some();
         let lost = fixture.plan.fault.loses_the_lock(was_free) && !progress.wrapper_was_killed();
         let wrong = status.filter(|status| had_job && lost && status.code() != Some(LOST));
-        self.violations
-            .extend(wrong.map(|status| format!("the lease ended the job, but the run ended with {status}")));
-        if let Some(status) = status.filter(|status| had_job && !cutoff::allows(fixture.plan.fault, *status))
+        self.violations.extend(
+            wrong.map(|status| format!("the lease ended the job, but the run ended with {status}")),
+        );
+        if let Some(status) =
+            status.filter(|status| had_job && !cutoff::allows(fixture.plan.fault, *status))
         {
             let what = format!("the job was cut off, but the run ended with {status}");
             if status.code() == Some(LOST) {

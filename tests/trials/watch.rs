@@ -35,16 +35,25 @@ impl Watch {
         let thread = thread::spawn(move || {
             while !shared.over.load(Ordering::Relaxed) {
                 for process in tree.living() {
-                    tree.record(process.pid, process.started, Stat::sample(process.pid, process.started));
+                    tree.record(
+                        process.pid,
+                        process.started,
+                        Stat::sample(process.pid, process.started),
+                    );
                 }
                 // Poll: these processes are not our children, and must not be disturbed.
-                thread::sleep(if shared.closely.load(Ordering::Relaxed) { FAST_POLL } else { SLOW_POLL });
+                thread::sleep(if shared.closely.load(Ordering::Relaxed) {
+                    FAST_POLL
+                } else {
+                    SLOW_POLL
+                });
             }
         });
         Self { flags, thread: Some(thread) }
     }
 
-    /// Switches sampling every millisecond on or off. Leaving it on would take a core away from the run.
+    /// Switches sampling every millisecond on or off. Leaving it on would take a core away from the
+    /// run.
     pub(crate) fn closely(&self, closely: bool) {
         self.flags.closely.store(closely, Ordering::Relaxed);
     }
@@ -59,13 +68,13 @@ impl Drop for Watch {
     }
 }
 
-/// How long the stall detector sleeps, and how late it must wake to count a stall. A few milliseconds are
-/// normal on a busy machine.
+/// How long the stall detector sleeps, and how late it must wake to count a stall. A few
+/// milliseconds are normal on a busy machine.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 const STALL: Duration = Duration::from_millis(10);
 
-/// Detects machine stalls: periods in which even a thread that only sleeps is not woken on time. The guard
-/// cannot run during a stall either, so verdicts take stalls into account.
+/// Detects machine stalls: periods in which even a thread that only sleeps is not woken on time.
+/// The guard cannot run during a stall either, so verdicts take stalls into account.
 #[derive(Default)]
 pub(crate) struct Stalls {
     /// The start and end of each stall.
@@ -94,7 +103,8 @@ impl Stalls {
         stalls
     }
 
-    /// The stalls between `from` and `to`: sorted, clipped to that period, and merged where they overlap.
+    /// The stalls between `from` and `to`: sorted, clipped to that period, and merged where they
+    /// overlap.
     pub(crate) fn between(&self, from: Moment, to: Moment) -> Vec<(Moment, Span)> {
         let mut seen = self.seen.lock().expect("not poisoned").clone();
         seen.sort();

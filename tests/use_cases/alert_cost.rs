@@ -38,15 +38,19 @@ fn the_alert_over_a_thousand_full_histories_reads_at_most_two_megabytes() {
             let run = Run::on(&server, ["-qk", "model"].into_iter().chain(line.split(' ')));
             run.into_command().output().expect("the program");
         }
-        assert!(server.redis.get("model:runs").is_some_and(|runs| runs.ends_with("...")), "{story}");
+        assert!(
+            server.redis.get("model:runs").is_some_and(|runs| runs.ends_with("...")),
+            "{story}"
+        );
         server.redis.send(&["EVAL", COPY, "0", &JOBS.to_string()]);
         for (options, is_a_report) in [
             ("--failed --overdue", (|line| line.starts_with("job-")) as fn(&str) -> bool),
             ("--metrics", |line| line.starts_with("redlock_run_failed") && line.ends_with(" 1")),
         ] {
             let before = bytes_sent(&server);
-            let report =
-                Run::on(&server, ["status"].into_iter().chain(options.split(' '))).finish().stdout_text();
+            let report = Run::on(&server, ["status"].into_iter().chain(options.split(' ')))
+                .finish()
+                .stdout_text();
             let bytes = bytes_sent(&server) - before;
             println!("{story}, {options}: {bytes} bytes");
             assert!(bytes <= 2_000_000, "{story}, {options}: {bytes}");
@@ -67,16 +71,22 @@ fn the_last_run_of_a_daemon_that_lasted_a_minute_is_found_behind_shorter_ones() 
     for start in [1_704_067_170_123_u64, 1_709_164_770_000, 1_709_251_170_999, 1_740_787_170_000] {
         let record = |(number, took): (u64, u64)| {
             let start = start + number * 61_000 - 122_000;
-            let since = format_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(start));
-            let holder =
-                format!(r#""holder":"a@b","pid":1,"program":"beat","since":"{since}","standby":true"#);
+            let since =
+                format_utc_with_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(start));
+            let holder = format!(
+                r#""holder":"a@b","pid":1,"program":"beat","since":"{since}","standby":true"#
+            );
             format!("{{\"fencing\":{number},\"ended\":{},\"status\":1,{holder}}}\n", start + took)
         };
         let runs = [(4, 10), (3, 59_999), (2, 60_000), (1, 60_500)].map(record);
         server.redis.send(&["MSET", "beat:last", runs[0].trim_end(), "beat:runs", &runs.concat()]);
-        let status: Value =
-            Run::on(&server, ["status", "--json", "beat"]).finish().stdout_text().parse().expect("JSON");
-        let expected = jiff::Timestamp::from_second((start / 1000 + 60).cast_signed()).expect("a time");
+        let status: Value = Run::on(&server, ["status", "--json", "beat"])
+            .finish()
+            .stdout_text()
+            .parse()
+            .expect("JSON");
+        let expected =
+            jiff::Timestamp::from_second((start / 1000 + 60).cast_signed()).expect("a time");
         assert_eq!(status["last_success_at"], expected.to_string(), "{status}");
     }
 }

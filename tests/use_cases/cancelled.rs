@@ -1,7 +1,7 @@
 //! CI jobs that are cancelled leave no stuck lock, and never overlap with the next job.
 //!
-//! `REDLOCK_TRIALS=200 make test ARGS='--test tests -- cancelled:: --nocapture'` plays 200 cancellations of the example
-//! workflow on one server, and 200 on three.
+//! `REDLOCK_TRIALS=200 make test ARGS='--test tests -- cancelled:: --nocapture'` plays 200
+//! cancellations of the example workflow on one server, and 200 on three.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,7 +26,8 @@ for _ in 1 2 3; do echo $PIPELINE >>log; sleep 0.03; done
 echo $PIPELINE >>log
 ";
 
-/// How long the runner gives a step after INT, and again after TERM. GitHub gives it 7.5 s and 2.5 s.
+/// How long the runner gives a step after INT, and again after TERM. GitHub gives it 7.5 s and
+/// 2.5 s.
 const GRACE_TIME: Duration = Duration::from_millis(150);
 
 struct Step {
@@ -40,7 +41,10 @@ fn steps_of_the_example() -> Vec<Step> {
     let step = |text: &str| {
         let (head, script) = text.split_once("run: ").expect("the step's commands");
         let condition = head.lines().find_map(|line| line.trim().strip_prefix("if: "));
-        assert!(condition.is_none_or(|it| it == "always() && env.REDLOCK_RUN_HELD != ''"), "{head}");
+        assert!(
+            condition.is_none_or(|it| it == "always() && env.REDLOCK_RUN_HELD != ''"),
+            "{head}"
+        );
         Step { script: script.trim_start_matches('|').to_owned(), cleans_up: condition.is_some() }
     };
     text.split("- name: ").skip(1).map(step).collect()
@@ -74,7 +78,9 @@ impl<'a> Job<'a> {
         let file = format!("{}-{}", self.name, self.started.len());
         self.dir.script(&file, &step.script);
         let mut run = Run::of("bash", ["-e", &file]).in_dir(self.dir.path()).env("CI", "true");
-        for (name, value) in self.dir.read(self.name).lines().filter_map(|line| line.split_once('=')) {
+        for (name, value) in
+            self.dir.read(self.name).lines().filter_map(|line| line.split_once('='))
+        {
             run = run.env(name, value);
         }
         let run = run.env("REDLOCK_RUN_URL", self.urls).env("REDLOCK_RUN_TTL", "3s");
@@ -88,7 +94,8 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Runs the steps before the one at `index`, and cancels the job `delay` after the start of that step.
+    /// Runs the steps before the one at `index`, and cancels the job `delay` after the start of
+    /// that step.
     fn cancel(mut self, steps: &[Step], index: usize, delay: Duration, how: Cancellation) {
         self.complete(&steps[..index]);
         let step = self.start(&steps[index]);
@@ -141,8 +148,8 @@ fn end_by_signals(step: &mut Running) {
     }
 }
 
-/// Plays one cancellation beside a second pipeline. Returns in which step it came, how, and for how long the second
-/// pipeline went on after it.
+/// Plays one cancellation beside a second pipeline. Returns in which step it came, how, and for how
+/// long the second pipeline went on after it.
 fn play(nodes: usize, steps: &[Step], rng: &mut Rng) -> (usize, Cancellation, Duration) {
     use Cancellation::{Crash, NoSignal, Signals};
     let (servers, dir) = ((0..nodes).map(|_| Server::start()).collect::<Vec<_>>(), JobDir::new());
@@ -160,11 +167,14 @@ fn play(nodes: usize, steps: &[Step], rng: &mut Rng) -> (usize, Cancellation, Du
         _ => 40,
     };
     let delay = rng.length(Duration::ZERO..Duration::from_millis(longest));
-    let is_held = || servers.iter().filter(|server| server.redis.exists("staging")).count() > nodes / 2;
+    let is_held =
+        || servers.iter().filter(|server| server.redis.exists("staging")).count() > nodes / 2;
     let cancelled_at = Mutex::new(None);
     thread::scope(|scope| {
         scope.spawn(|| {
-            wait_until("the other job has the lock", SOON, || !waits || is_held() || dir.has("log"));
+            wait_until("the other job has the lock", SOON, || {
+                !waits || is_held() || dir.has("log")
+            });
             Job::new("cancelled", &dir, &urls).cancel(steps, index, delay, how);
             *cancelled_at.lock().expect("no panic") = Some(Instant::now());
         });
@@ -174,7 +184,8 @@ fn play(nodes: usize, steps: &[Step], rng: &mut Rng) -> (usize, Cancellation, Du
         Job::new("second", &dir, &urls).complete(steps);
     });
     let went_on = cancelled_at.into_inner().expect("no panic").expect("a time").elapsed();
-    let free = Run::without_url(["--wait", "15s", "--key", "staging", "true"]).env("REDLOCK_RUN_URL", &urls);
+    let free = Run::without_url(["--wait", "15s", "--key", "staging", "true"])
+        .env("REDLOCK_RUN_URL", &urls);
     free.finish().expect_status(0);
     let log = dir.read("log");
     let mut turns: Vec<_> = log.lines().collect();
@@ -212,7 +223,8 @@ fn the_example_workflow_leaves_no_lock_on_three_servers() {
 
 /// The only example in `file` that contains `marker`.
 fn recipe(file: &str, separator: &str, marker: &str) -> String {
-    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect("a page");
+    let text =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect("a page");
     let found: Vec<_> = text.split(separator).filter(|block| block.contains(marker)).collect();
     assert_eq!(found.len(), 1, "{file}: {marker}");
     found[0].trim_start_matches("sh\n").to_owned()
@@ -228,12 +240,17 @@ fn the_recipes_without_keep_alive_do_not_lose_the_token_to_a_signal_during_the_w
         (recipe("src/subcommands/man/examples.txt", "\n\n", "trap 'exit"), String::new()),
     ];
     for (script, last_step) in &recipes {
-        for (shell, signal) in [("bash", SIGINT), ("bash", SIGTERM), ("sh", SIGINT), ("sh", SIGTERM)] {
+        for (shell, signal) in
+            [("bash", SIGINT), ("bash", SIGTERM), ("sh", SIGINT), ("sh", SIGTERM)]
+        {
             let (server, dir) = (Server::start(), JobDir::new());
             let step = |script| {
-                Run::of(shell, ["-c", script]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path())
+                Run::of(shell, ["-c", script])
+                    .env("REDLOCK_RUN_URL", server.url())
+                    .in_dir(dir.path())
             };
-            let mut holder = step("exec redlock-run --key staging -c 'echo $$; exec sleep 600'").spawn();
+            let mut holder =
+                step("exec redlock-run --key staging -c 'echo $$; exec sleep 600'").spawn();
             holder.job();
             let mut job = step(script).spawn();
             wait_until("acquire waits", SOON, || server.waiters() == 1);

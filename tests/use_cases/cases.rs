@@ -1,5 +1,6 @@
-//! An index of public bug reports against other lock wrappers and libraries, limited to those that need only one server
-//! and no terminal. Most are tested in other modules; the rest are tested here.
+//! An index of public bug reports against other lock wrappers and libraries, limited to those that
+//! need only one server and no terminal. Most are tested in other modules; the rest are tested
+//! here.
 //!
 //! | report | test |
 //! |---|---|
@@ -94,7 +95,8 @@ fn down_busy_and_failed_are_three_different_statuses() {
         .expect_status(69);
 }
 
-/// zenstruck/schedule-bundle#90: by default, a lock only prevents overlap and is free as soon as the job ends.
+/// zenstruck/schedule-bundle#90: by default, a lock only prevents overlap and is free as soon as
+/// the job ends.
 #[test]
 fn two_runs_one_after_the_other_both_run() {
     let server = Server::start();

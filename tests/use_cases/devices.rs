@@ -30,10 +30,13 @@ fn a_broken_device_can_stay_out_for_a_week() {
 #[test]
 fn a_ttl_beyond_a_week_gets_the_hint_of_pause_only_where_pause_would_work() {
     let server = Server::start();
-    run(&server, "acquire --ttl 8d job").stderr_contains("redlock-run pause --for 8d KEY").expect_status(64);
+    run(&server, "acquire --ttl 8d job")
+        .stderr_contains("redlock-run pause --for 8d KEY")
+        .expect_status(64);
     for line in ["acquire --ttl 8d job:slot:2", "acquire --ttl 31d job", "acquire --ttl 1ms job"] {
         let outcome = run(&server, line).stderr_contains("from 100ms to 7d");
-        outcome.check(!outcome.stderr_text().contains("pause"), "no hint that leads to another error");
+        outcome
+            .check(!outcome.stderr_text().contains("pause"), "no hint that leads to another error");
         outcome.expect_status(64);
     }
 }
@@ -48,7 +51,9 @@ struct BusyPool {
 impl BusyPool {
     fn on(nodes: usize) -> Self {
         let servers: Vec<_> = (0..nodes).map(|_| Server::start()).collect();
-        let job = |script| sh(&servers[0], &["--slots", "2"], script).env("REDLOCK_RUN_URL", urls(&servers));
+        let job = |script| {
+            sh(&servers[0], &["--slots", "2"], script).env("REDLOCK_RUN_URL", urls(&servers))
+        };
         let jobs = [(); 2].map(|()| {
             let mut run = job(SLEEPS).spawn();
             run.job();
@@ -64,7 +69,8 @@ impl BusyPool {
 
     fn start_acquire(&self, names: &str) -> Running {
         let line = format!("acquire --ttl 1h --wait 1m {names}");
-        let run = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls(&self.servers)).spawn();
+        let run =
+            Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls(&self.servers)).spawn();
         wait_for_queue(&self.servers, 4);
         run
     }

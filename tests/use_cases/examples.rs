@@ -26,7 +26,8 @@ fn text_after(file: &str, marker: &str) -> String {
 
 pub(super) const CI_FILES: [&str; 2] = ["github/deploy.yml", "gitlab/deploy.yml"];
 
-/// The last step of a CI example, to be run in `dir`. `number` is both the commit's time and the pipeline's number.
+/// The last step of a CI example, to be run in `dir`. `number` is both the commit's time and the
+/// pipeline's number.
 pub(super) fn ci_step(file: &str, dir: &JobDir, number: u32) -> Run {
     let text = fs::read_to_string(example(file)).expect("the example");
     let (_, step) = text.rsplit_once("run:").or(text.rsplit_once("script:")).expect("a step");
@@ -48,7 +49,8 @@ fn each_crontab_line_runs_once_across_two_hosts() {
         let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
         let (wrapper, _) = command.rsplit_once(' ').expect("the job at the end of the line");
         for _ in 0..2 {
-            let run = Run::of("sh", ["-c", &format!("{wrapper} {}", job.display())]).env("TZ", &zone);
+            let run =
+                Run::of("sh", ["-c", &format!("{wrapper} {}", job.display())]).env("TZ", &zone);
             run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).finish().expect_status(0);
         }
         assert_eq!(dir.read("runs").lines().count(), number, "{line}");
@@ -61,12 +63,14 @@ fn a_cronjob_in_two_clusters_runs_once() {
     let server = Server::start();
     let dir = JobDir::new();
     write_executable(&dir.path().join("report"), "#!/bin/sh\necho ran >>runs\n", 0o755);
-    let command = text_after("kubernetes/cronjob.yml", "command: [").replace(", report]", ", ./report]");
+    let command =
+        text_after("kubernetes/cronjob.yml", "command: [").replace(", report]", ", ./report]");
     let words: Vec<&str> =
         command.trim_end_matches(']').split(", ").map(|word| word.trim_matches('"')).collect();
     let zone = zone_at_three();
     for _ in 0..2 {
-        let run = Run::of(words[0], &words[1..]).env("TZ", &zone).env("REDLOCK_RUN_URL", server.url());
+        let run =
+            Run::of(words[0], &words[1..]).env("TZ", &zone).env("REDLOCK_RUN_URL", server.url());
         run.in_dir(dir.path()).finish().expect_status(0);
     }
     assert_eq!(dir.read("runs"), "ran");
@@ -80,8 +84,12 @@ fn the_daemon_of_the_unit_and_of_the_deployment_hands_over() {
         write_executable(&dir.path().join("celery"), "#!/bin/sh\necho $$; exec sleep 600\n", 0o755);
         let line = line.replace(" celery ", " ./celery ");
         let words: Vec<_> = line.split(' ').collect();
-        let start =
-            || Run::of(words[0], &words[1..]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+        let start = || {
+            Run::of(words[0], &words[1..])
+                .env("REDLOCK_RUN_URL", server.url())
+                .in_dir(dir.path())
+                .spawn()
+        };
         let mut leader = start();
         let daemon = leader.job();
         let mut standby = start();
@@ -93,7 +101,8 @@ fn the_daemon_of_the_unit_and_of_the_deployment_hands_over() {
     }
 }
 
-/// GitHub runs a step with `bash -e FILE` and cancels it by signalling that process. GitLab signals the process group.
+/// GitHub runs a step with `bash -e FILE` and cancels it by signalling that process. GitLab signals
+/// the process group.
 #[test]
 fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
     for (file, to_the_group) in CI_FILES.into_iter().zip([false, true]) {
@@ -117,7 +126,8 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
     }
 }
 
-/// Runs the steps as GitHub does: each in its own shell, with the variables that earlier steps have exported.
+/// Runs the steps as GitHub does: each in its own shell, with the variables that earlier steps have
+/// exported.
 #[test]
 fn a_workflow_holds_its_lock_between_steps_and_releases_it_after_a_failure() {
     let (server, dir) = (Server::start(), JobDir::new());
@@ -132,7 +142,11 @@ fn a_workflow_holds_its_lock_between_steps_and_releases_it_after_a_failure() {
         let (_, commands) = step.split_once("run: ").expect("the step's commands");
         let script = format!("set -a; . ./exported; set +a\n{}", commands.trim_start_matches('|'));
         let run = Run::of("bash", ["-ec", &script]).env("REDLOCK_RUN_URL", server.url());
-        run.env("GITHUB_ENV", "exported").in_dir(dir.path()).finish().stdout(output).expect_status(code);
+        run.env("GITHUB_ENV", "exported")
+            .in_dir(dir.path())
+            .finish()
+            .stdout(output)
+            .expect_status(code);
         assert_eq!(server.redis.exists("staging"), is_held, "{step}");
     }
 }
@@ -163,7 +177,8 @@ fn a_worker_pauses_after_a_task_that_failed() {
     let dir = JobDir::new();
     write_executable(&dir.path().join("work"), "#!/bin/sh\necho began >>began\nexit 1\n", 0o755);
     server.redis.send(&["RPUSH", "tasks", "customer-7 invoice"]);
-    let attempts = || fs::read_to_string(dir.path().join("began")).unwrap_or_default().lines().count();
+    let attempts =
+        || fs::read_to_string(dir.path().join("began")).unwrap_or_default().lines().count();
     let run = Run::of(example("queue/worker"), ["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
     let _worker = run.in_dir(dir.path()).spawn();
     wait_until("the task has failed", SOON, || attempts() == 1);
@@ -183,10 +198,14 @@ fn a_worker_logs_in_with_a_password_and_stops_when_it_is_refused() {
         Run::of(example("queue/worker"), ["echo"]).env("REDLOCK_RUN_URL", url)
     };
     worker(":wrong@").finish().stderr_contains("WRONGPASS").expect_status(1);
-    for (done, run) in (1..).zip([worker(":first@"), worker("").env("REDLOCK_RUN_PASSWORD", "first")]) {
+    for (done, run) in
+        (1..).zip([worker(":first@"), worker("").env("REDLOCK_RUN_PASSWORD", "first")])
+    {
         server.redis.send(&["RPUSH", "tasks", "customer-7 invoice"]);
         let mut worker = run.spawn();
-        wait_until("the task is done", SOON, || server.redis.query::<u64>(&["LLEN", "results"]) == done);
+        wait_until("the task is done", SOON, || {
+            server.redis.query::<u64>(&["LLEN", "results"]) == done
+        });
         wait_until("the lock is free", SOON, || !server.redis.exists("working-for:customer-7"));
         server.redis.send(&["ACL", "SETUSER", "default", "-blmove"]);
         server.redis.send(&["CLIENT", "KILL", "TYPE", "normal"]);
@@ -205,7 +224,10 @@ fn the_timer_fires_at_each_tick_when_daylight_saving_time_ends() {
     let args = ["calendar", "--iterations=24", "--base-time=2027-10-31 00:01:00 UTC", &calendar];
     let starts = Run::of("systemd-analyze", args).env("TZ", "CET-1CEST,M3.5.0,M10.5.0/3").finish();
     starts.stdout_contains("2027-10-31 01:30:00 UTC").expect_status(0);
-    assert!(text_after("systemd/report.service", "--schedule '").starts_with("CRON_TZ=UTC */5 * * * *'"));
+    assert!(
+        text_after("systemd/report.service", "--schedule '")
+            .starts_with("CRON_TZ=UTC */5 * * * *'")
+    );
 }
 
 #[test]
@@ -214,7 +236,8 @@ fn systemd_accepts_the_units() {
         return;
     }
     let dir = JobDir::new();
-    let units = [("systemd", "report.service"), ("systemd", "report.timer"), ("standby", "beat.service")];
+    let units =
+        [("systemd", "report.service"), ("systemd", "report.timer"), ("standby", "beat.service")];
     for (folder, name) in units {
         let text = fs::read_to_string(example(folder).join(name)).expect("the example");
         // systemd-analyze also checks that the program is installed.

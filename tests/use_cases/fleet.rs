@@ -1,7 +1,7 @@
 //! The servers and the directory of a fleet whose clock a test can advance.
 //!
-//! Time passes by moving the stored times into the past. The hosts' time zone moves along, so that their wall clock
-//! advances too. That clock shows 03:00 at first.
+//! Time passes by moving the stored times into the past. The hosts' time zone moves along, so that
+//! their wall clock advances too. That clock shows 03:00 at first.
 
 use std::cell::Cell;
 use std::fs;
@@ -18,7 +18,8 @@ use crate::support::{JobDir, Process, Run, Running, Server, proc, wait_until};
 pub(super) const HOUR: i64 = 60;
 pub(super) const DAY: i64 = 24 * HOUR;
 
-/// Replaces ARGV[1] by ARGV[2] in all KEYS. It is a script, because runs may write to those keys at the same time.
+/// Replaces ARGV[1] by ARGV[2] in all KEYS. It is a script, because runs may write to those keys at
+/// the same time.
 const REPLACE: &str = "for _, key in ipairs(KEYS) do
     local text = redis.call('GET', key)
     if text then redis.call('SET', key, (text:gsub(ARGV[1]:gsub('%p', '%%%0'), ARGV[2])), 'KEEPTTL') end
@@ -79,7 +80,8 @@ impl Fleet {
     }
 
     pub(super) fn run(&self, args: &[&str]) -> Run {
-        let urls = (0..self.nodes.len()).map(|node| format!("unix://{}", self.link(node).display()));
+        let urls =
+            (0..self.nodes.len()).map(|node| format!("unix://{}", self.link(node).display()));
         let run = Run::without_url(args).env("REDLOCK_RUN_URL", urls.collect::<Vec<_>>().join(" "));
         run.env("TZ", self.zone()).in_dir(self.dir.path())
     }
@@ -97,21 +99,27 @@ impl Fleet {
 
     pub(super) fn once_it_holds(&self, mut run: Running) -> Holding {
         let (job, since) = (run.job(), self.since_of(&run));
-        let has_start = |node: &Server| node.redis.get("job:runs").is_some_and(|runs| runs.contains(&since));
+        let has_start =
+            |node: &Server| node.redis.get("job:runs").is_some_and(|runs| runs.contains(&since));
         wait_until("the start is recorded", SOON, || self.nodes.iter().all(has_start));
         Holding { run, job, since, behind: self.behind.get() }
     }
 
-    /// Ends a run by `action`. The run does not know that time has passed, so its records are corrected.
+    /// Ends a run by `action`. The run does not know that time has passed, so its records are
+    /// corrected.
     pub(super) fn end(&self, mut holding: Holding, action: impl FnOnce(&Holding)) {
         let earlier = self.since_of(&holding.run);
         self.replace(&earlier, &holding.since);
         action(&holding);
         let _ = holding.run.finish();
-        let is_guard = |process: &Process| proc::name(process.pid).as_deref() == Some("redlock-guard");
-        wait_until("the guard has done its work", SOON, || !holding.run.processes().iter().any(is_guard));
-        let has_its_tick =
-            |node: &&Server| node.redis.get("job:tick").is_some_and(|it| it.contains(&holding.since));
+        let is_guard =
+            |process: &Process| proc::name(process.pid).as_deref() == Some("redlock-guard");
+        wait_until("the guard has done its work", SOON, || {
+            !holding.run.processes().iter().any(is_guard)
+        });
+        let has_its_tick = |node: &&Server| {
+            node.redis.get("job:tick").is_some_and(|it| it.contains(&holding.since))
+        };
         for node in self.nodes.iter().filter(has_its_tick) {
             pass_at(node, "job:tick", (holding.behind - self.behind.get()) / 60);
         }
@@ -121,14 +129,16 @@ impl Fleet {
 
     fn since_of(&self, holder: &Running) -> String {
         let mut values = self.nodes.iter().filter_map(|node| node.redis.get(KEY));
-        let value =
-            values.find(|value| value.contains(&format!(r#""pid":{},"#, holder.pid()))).expect("its lock");
+        let value = values
+            .find(|value| value.contains(&format!(r#""pid":{},"#, holder.pid())))
+            .expect("its lock");
         value.parse::<Value>().expect("JSON")["since"].as_str().expect("a time").to_owned()
     }
 
     fn replace(&self, old: &str, new: &str) {
         for node in &self.nodes {
-            node.redis.send(&["EVAL", REPLACE, "4", KEY, "job:last", "job:runs", "job:tick", old, new]);
+            node.redis
+                .send(&["EVAL", REPLACE, "4", KEY, "job:last", "job:runs", "job:tick", old, new]);
         }
     }
 
@@ -153,7 +163,11 @@ impl Fleet {
     #[track_caller]
     pub(super) fn is_red(&self, reason: &str) {
         let report = self.alert();
-        assert!(report.contains(reason), "expected {reason:?}: {report:?}\n{}", self.nodes[0].redis.keys());
+        assert!(
+            report.contains(reason),
+            "expected {reason:?}: {report:?}\n{}",
+            self.nodes[0].redis.keys()
+        );
     }
 
     /// Asserts that the checks, the JSON and the metrics all say this of the job.
@@ -162,8 +176,11 @@ impl Fleet {
         let (json, (_, metrics)) = (self.json(), self.status(&["--metrics"]));
         for (name, is_so) in [("failed", failed), ("overdue", overdue)] {
             let gauge = format!("redlock_run_{name}{{lock=\"job\"}} 1");
-            let said =
-                [self.status(&[&format!("--{name}")]).0 == 1, json[name] == true, metrics.contains(&gauge)];
+            let said = [
+                self.status(&[&format!("--{name}")]).0 == 1,
+                json[name] == true,
+                metrics.contains(&gauge),
+            ];
             assert_eq!(said, [is_so; 3], "{name}: {story}\n{}", self.nodes[0].redis.keys());
         }
     }
@@ -175,9 +192,13 @@ impl Fleet {
     /// The exit status and the output of `status`.
     pub(super) fn status(&self, args: &[&str]) -> (i32, String) {
         // Not `finish`, which searches /proc for leftovers: that would be most of the test's work.
-        let output = self.run(&[&["status"], args].concat()).into_command().output().expect("the program");
+        let output =
+            self.run(&[&["status"], args].concat()).into_command().output().expect("the program");
         assert!(output.stderr.is_empty(), "{output:?}");
-        (output.status.code().expect("a status"), String::from_utf8_lossy(&output.stdout).into_owned())
+        (
+            output.status.code().expect("a status"),
+            String::from_utf8_lossy(&output.stdout).into_owned(),
+        )
     }
 
     pub(super) fn pass(&self, minutes: i64) {

@@ -65,7 +65,12 @@ fn a_cancelled_job_releases_only_a_lock_that_it_has_taken() {
 #[test]
 fn an_empty_token_is_called_empty() {
     let server = Server::start();
-    for line in [&["release", "--token", "", "staging"][..], &["--token", "", "--key", "staging", "true"]] {
-        Run::on(&server, line).finish().stderr_contains("--token: the token is empty").expect_status(64);
+    for line in
+        [&["release", "--token", "", "staging"][..], &["--token", "", "--key", "staging", "true"]]
+    {
+        Run::on(&server, line)
+            .finish()
+            .stderr_contains("--token: the token is empty")
+            .expect_status(64);
     }
 }

@@ -25,8 +25,7 @@ fn tick(fleet: &Fleet, options: &[&str], does: &str) -> Outcome {
 
 fn start_without_command(fleet: &Fleet, options: &[&str]) {
     let outcome = fleet.job(&[&NIGHTLY, options].concat(), "backup", "").finish();
-    let message =
-        "redlock-run: 'backup': command not found\nredlock-run:   hint: check its spelling and PATH\n";
+    let message = "redlock-run: 'backup': command not found\nredlock-run:   hint: check its spelling and PATH\n";
     outcome.within(Duration::from_secs(10)).stderr(message).expect_status(127);
 }
 
@@ -51,7 +50,11 @@ fn a_new_job_whose_command_is_missing_on_all_hosts_is_red_at_once() {
 #[test]
 fn a_command_that_is_not_executable_is_on_record_too() {
     let fleet = Fleet::new(1);
-    fleet.job(&NIGHTLY, "./log", "").finish().stderr_contains("cannot be executed").expect_status(126);
+    fleet
+        .job(&NIGHTLY, "./log", "")
+        .finish()
+        .stderr_contains("cannot be executed")
+        .expect_status(126);
     fleet.is_red("job: last run exit 126");
 }
 
@@ -123,7 +126,9 @@ fn a_missing_command_does_not_hide_the_failure_before_it() {
 
 #[test]
 fn a_shell_line_in_place_of_a_command_is_not_stored() {
-    for (command, stored) in [("PASSWORD=se/cret", "PASSWORD"), ("bin/backup --password secret", "backup")] {
+    for (command, stored) in
+        [("PASSWORD=se/cret", "PASSWORD"), ("bin/backup --password secret", "backup")]
+    {
         let fleet = Fleet::new(1);
         fleet.job(&NIGHTLY, command, "").finish().any_output().expect_status(127);
         assert_eq!(fleet.json()["last_run"]["program"], stored);
@@ -164,7 +169,8 @@ fn a_success_by_hand_makes_up_for_all_missed_ticks() {
 #[test]
 fn another_program_under_the_key_hides_a_dead_job_for_one_night_only() {
     // The record of a run with `-c` has only the name of the shell.
-    for (job, other) in [(&["./backup"][..], &["./cleanup"][..]), (&["-c", "./backup"], &["-c", "./cleanup"])]
+    for (job, other) in
+        [(&["./backup"][..], &["./cleanup"][..]), (&["-c", "./backup"], &["-c", "./cleanup"])]
     {
         let fleet = Fleet::new(1);
         fleet.run(&[&["-k", KEY], &NIGHTLY[..], job].concat()).finish().expect_status(0);
@@ -181,19 +187,30 @@ fn another_program_under_the_key_hides_a_dead_job_for_one_night_only() {
 fn a_host_that_kept_the_old_line_shows_in_status() {
     let fleet = after_a_good_night(1);
     let schedule = json!({"cron": "0 3 * * *", "zone": fleet.zone()});
-    assert_eq!((&fleet.json()["schedule"], &fleet.json()["previous_schedule"]), (&schedule, &json!(null)));
+    assert_eq!(
+        (&fleet.json()["schedule"], &fleet.json()["previous_schedule"]),
+        (&schedule, &json!(null))
+    );
     fleet.pass(3 * HOUR);
-    fleet.job(&["--schedule", "0 6 * * *"], "./backup", "echo ran").finish().stdout("ran\n").expect_status(0);
+    fleet
+        .job(&["--schedule", "0 6 * * *"], "./backup", "echo ran")
+        .finish()
+        .stdout("ran\n")
+        .expect_status(0);
     fleet.pass(21 * HOUR);
     let told = "the schedule of lock 'job' changes from '0 6 * * *' (";
     tick(&fleet, &["-v"], "echo ran").stdout("ran\n").stderr_contains(told).expect_status(0);
     let shown = Bash::start(&fleet.nodes[0]).run("redlock-run status job");
-    assert!(shown.contains("Schedule: '0 3 * * *' (") && shown.contains("from '0 6 * * *' ("), "{shown}");
+    assert!(
+        shown.contains("Schedule: '0 3 * * *' (") && shown.contains("from '0 6 * * *' ("),
+        "{shown}"
+    );
     // Another spelling of the same ticks is no change.
     fleet.pass(DAY);
     fleet.job(&["--schedule", "00 03 * * *"], "./backup", "true").finish().expect_status(0);
     let previous = &fleet.json()["previous_schedule"];
-    let changed: jiff::Timestamp = previous["changed_at"].as_str().expect("a time").parse().expect("a time");
+    let changed: jiff::Timestamp =
+        previous["changed_at"].as_str().expect("a time").parse().expect("a time");
     assert_eq!(
         (&previous["cron"], jiff::Timestamp::now().duration_since(changed).as_hours()),
         (&json!("0 6 * * *"), 24)
@@ -268,7 +285,8 @@ fn a_first_tick_whose_host_died_is_still_red_after_36_days() {
     fleet.is_red("last run no end");
 }
 
-/// The fencing counter has expired by then, and the record of a killed run used to take its number from there.
+/// The fencing counter has expired by then, and the record of a killed run used to take its number
+/// from there.
 #[test]
 fn a_run_that_is_killed_after_more_than_a_week_is_reported() {
     let fleet = Fleet::new(1);
@@ -288,11 +306,16 @@ fn a_tz_that_cron_does_not_obey_is_pointed_out() {
     let list = |field| times.map(|time| time.strftime(field).to_string()).join(",");
     let expression = format!("{} {} * * *", list("%M"), list("%H"));
     let start = |expression: &str, options: &[&str]| {
-        let run = fleet.job(&[&["--schedule", expression], options].concat(), "./backup", "echo ran");
+        let run =
+            fleet.job(&[&["--schedule", expression], options].concat(), "./backup", "echo ran");
         run.env("TZ", "JST-9").finish()
     };
     let (fact, cure) = ("but not in TZ=JST-9", "--schedule 'CRON_TZ=");
-    start(&expression, &[]).stdout("ran\n").stderr_contains(fact).stderr_contains(cure).expect_status(0);
+    start(&expression, &[])
+        .stdout("ran\n")
+        .stderr_contains(fact)
+        .stderr_contains(cure)
+        .expect_status(0);
     start(&expression, &[]).stderr_contains(fact).stderr_contains(cure).expect_status(0);
     start(&expression, &["-q"]).expect_status(0);
     start(&format!("CRON_TZ=JST-9 {expression}"), &[]).expect_status(0);
@@ -301,7 +324,11 @@ fn a_tz_that_cron_does_not_obey_is_pointed_out() {
     let redis = &fleet.nodes[0].redis;
     let record = redis.get("job:tick").expect("a record");
     let (_, rest) = record.split_once(',').expect("fields");
-    redis.send(&["SET", "job:tick", &format!(r#"{{"tick":{},{rest}"#, now.as_millisecond() - 9 * 3_600_000)]);
+    redis.send(&[
+        "SET",
+        "job:tick",
+        &format!(r#"{{"tick":{},{rest}"#, now.as_millisecond() - 9 * 3_600_000),
+    ]);
     start(&expression, &[]).expect_status(0);
 }
 
@@ -309,7 +336,10 @@ fn a_tz_that_cron_does_not_obey_is_pointed_out() {
 fn a_named_lock_without_records_has_the_gauge_known() {
     let fleet = after_a_good_night(1);
     let (_, metrics) = fleet.status(&["--metrics", KEY, "gone"]);
-    assert!(metrics.contains("known{lock=\"job\"} 1\nredlock_run_known{lock=\"gone\"} 0\n"), "{metrics}");
+    assert!(
+        metrics.contains("known{lock=\"job\"} 1\nredlock_run_known{lock=\"gone\"} 0\n"),
+        "{metrics}"
+    );
     assert!(!fleet.status(&["--metrics"]).1.contains("redlock_run_known"));
 }
 

@@ -1,4 +1,5 @@
-//! The scripts in which a shell stays above redlock-run. As process 1, a shell ignores TERM unless it has a trap.
+//! The scripts in which a shell stays above redlock-run. As process 1, a shell ignores TERM unless
+//! it has a trap.
 
 use std::fs;
 use std::path::Path;
@@ -72,15 +73,21 @@ fn the_script_with_a_sidecar_passes_term_on_and_stops_the_sidecar_last() {
     let (server, dir) = (Server::start(), JobDir::new());
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/docker-and-kubernetes.md");
     let page = fs::read_to_string(page).expect("the page");
-    let script = page.split("```").find(|block| block.contains("quitquitquit")).expect("the script");
+    let script =
+        page.split("```").find(|block| block.contains("quitquitquit")).expect("the script");
     write_executable(&dir.path().join("report"), CLEANS_UP, 0o755);
     write_executable(&dir.path().join("curl"), "#!/bin/sh\necho sidecar stopped\n", 0o755);
-    let run = container::init(&server, &["sh", "-c", script.trim_start_matches("sh\n")]).in_dir(dir.path());
+    let run = container::init(&server, &["sh", "-c", script.trim_start_matches("sh\n")])
+        .in_dir(dir.path());
     let mut container =
         run.env("PATH", format!("{}:{}", dir.path().display(), path_with_the_program())).spawn();
     container.wait_for_stdout("working");
     stop(&container);
-    container.finish().stdout("working\ncleaned up\nsidecar stopped\n").any_output().expect_status(143);
+    container
+        .finish()
+        .stdout("working\ncleaned up\nsidecar stopped\n")
+        .any_output()
+        .expect_status(143);
     assert!(!server.redis.exists("report"));
 }
 
@@ -93,7 +100,8 @@ fn a_worker_exits_on_term_after_its_present_task() {
     let work = "#!/bin/sh\necho \"$1\" >>began; until [ -e ends ]; do sleep 0.05; done\n";
     write_executable(&dir.path().join("work"), work, 0o755);
     let start = || {
-        let run = container::init(&server, &[&example("queue/worker").display().to_string(), "./work"]);
+        let run =
+            container::init(&server, &[&example("queue/worker").display().to_string(), "./work"]);
         run.env("REDLOCK_RUN_URL", server.tcp_url()).in_dir(dir.path()).spawn()
     };
     let mut idle = start();
@@ -107,5 +115,8 @@ fn a_worker_exits_on_term_after_its_present_task() {
     stop(&busy);
     dir.script("ends", "");
     busy.finish().expect_status(143);
-    assert_eq!(server.redis.query::<Vec<String>>(&["LRANGE", "tasks", "0", "-1"]), ["customer-8 invoice"]);
+    assert_eq!(
+        server.redis.query::<Vec<String>>(&["LRANGE", "tasks", "0", "-1"]),
+        ["customer-8 invoice"]
+    );
 }

@@ -1,4 +1,5 @@
-//! `examples/prometheus`: promtool evaluates the alert rules on the metrics that the crontab line writes.
+//! `examples/prometheus`: promtool evaluates the alert rules on the metrics that the crontab line
+//! writes.
 
 use std::fs;
 
@@ -20,7 +21,9 @@ fn export(dir: &JobDir, url: &str) -> String {
 
 fn fleet() -> Server {
     let server = Server::start();
-    for (key, command) in [("report", "true"), ("bad", "false"), ("late", "true"), ("resting", "true")] {
+    for (key, command) in
+        [("report", "true"), ("bad", "false"), ("late", "true"), ("resting", "true")]
+    {
         let _ = Run::on(&server, ["--once-per", "1h", "--key", key, command]).finish();
     }
     pass(&server, "late", 90);
@@ -43,8 +46,8 @@ fn the_crontab_line_keeps_the_last_metrics_while_redis_is_down() {
 const FRESH: (&str, &str) =
     (r#"node_textfile_mtime_seconds{instance="a",file="/x/redlock-run.prom"}"#, "0+60x800");
 
-/// Feeds `series` to the rules, with one value a minute. Exactly the `firing` alerts must fire at each time. An alert
-/// is its name, followed by its lock or instance if it has one.
+/// Feeds `series` to the rules, with one value a minute. Exactly the `firing` alerts must fire at
+/// each time. An alert is its name, followed by its lock or instance if it has one.
 #[track_caller]
 fn assert_alerts(series: &[(&str, &str)], firing: &[(&str, &[&str])]) {
     let Some(promtool) = downloads::promtool() else { return };
@@ -53,7 +56,8 @@ fn assert_alerts(series: &[(&str, &str)], firing: &[(&str, &[&str])]) {
     let sample = |alert: &&str| {
         let (name, subject) = alert.split_once(' ').unwrap_or((alert, ""));
         let label = if name == "JobMetricsStale" { "instance" } else { "lock" };
-        let subject = if subject.is_empty() { String::new() } else { format!(r#",{label}="{subject}""#) };
+        let subject =
+            if subject.is_empty() { String::new() } else { format!(r#",{label}="{subject}""#) };
         json!({"labels": format!(r#"{{alertname="{name}"{subject}}}"#), "value": 1})
     };
     let check = |(time, alerts): &(&str, &[&str])| {
@@ -87,8 +91,10 @@ fn assert_alerts_of_job(gauges: &[(&str, &str)], firing: &[(&str, &[&str])]) {
 #[track_caller]
 fn assert_alerts_of_file(metrics: &str, firing: &[(&str, &[&str])]) {
     let metrics = metrics.replace("{lock", r#"{instance="a",lock"#);
-    let samples =
-        metrics.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    let samples = metrics
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.rsplit_once(' '));
     let samples: Vec<_> = samples.map(|(name, value)| (name, format!("{value}+0x800"))).collect();
     let series: Vec<_> =
         samples.iter().map(|(name, values)| (*name, values.as_str())).chain([FRESH]).collect();
@@ -124,23 +130,37 @@ fn a_pause_does_not_hide_a_failure() {
 
 #[test]
 fn a_daemon_pages_in_a_crash_loop_but_not_for_one_crash() {
-    // The first crash comes soon after a start, so it is reported for ten minutes after the takeover.
+    // The first crash comes soon after a start, so it is reported for ten minutes after the
+    // takeover.
     let gauges = [("failed", "0x4 1x11 0x5 1x40"), ("held", "1x60"), ("standby", "1x60")];
-    assert_alerts_of_job(&gauges, &[("8m", &[]), ("16m", &[]), ("45m", &["DaemonKeepsCrashing job"])]);
+    assert_alerts_of_job(
+        &gauges,
+        &[("8m", &[]), ("16m", &[]), ("45m", &["DaemonKeepsCrashing job"])],
+    );
 }
 
 #[test]
 fn a_daemon_pages_when_it_has_lost_its_last_standby() {
-    let gauges =
-        [("waiting", "1x4 0x3 1x5 0x60"), ("held", "1x70"), ("standby", "1x70"), ("paused", "0x50 1x20")];
-    assert_alerts_of_job(&gauges, &[("8m", &[]), ("40m", &["DaemonWithoutStandby job"]), ("1h", &[])]);
+    let gauges = [
+        ("waiting", "1x4 0x3 1x5 0x60"),
+        ("held", "1x70"),
+        ("standby", "1x70"),
+        ("paused", "0x50 1x20"),
+    ];
+    assert_alerts_of_job(
+        &gauges,
+        &[("8m", &[]), ("40m", &["DaemonWithoutStandby job"]), ("1h", &[])],
+    );
 }
 
 #[test]
 fn an_empty_redis_pages() {
     let server = Server::start();
     let metrics = export(&JobDir::new(), &server.url());
-    assert_alerts_of_file(&metrics, &[("10m", &["NoJobKnown", "JobUnknown nightly", "JobUnknown report"])]);
+    assert_alerts_of_file(
+        &metrics,
+        &[("10m", &["NoJobKnown", "JobUnknown nightly", "JobUnknown report"])],
+    );
 }
 
 #[test]
@@ -158,11 +178,14 @@ fn an_open_hash_slot_pages_and_hides_no_other_lock() {
 #[test]
 fn each_alert_is_in_the_manual_and_fires_in_a_test() {
     let rules = fs::read_to_string(example("prometheus/alerts.yml")).expect("the example");
-    let mut alerts: Vec<_> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
-    let (_, table) =
-        include_str!("../../docs/monitoring.md").split_once("| example alert |").expect("the table");
+    let mut alerts: Vec<_> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    let (_, table) = include_str!("../../docs/monitoring.md")
+        .split_once("| example alert |")
+        .expect("the table");
     let rows = table.lines().take_while(|line| !line.is_empty());
-    let mut described: Vec<_> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+    let mut described: Vec<_> =
+        rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
     alerts.sort_unstable();
     described.sort_unstable();
     assert_eq!(alerts, described);
@@ -181,7 +204,10 @@ fn a_pause_on_too_few_servers_pages() {
 fn the_stale_file_of_a_second_exporter_is_reported_and_keeps_no_alert_firing() {
     let series = [
         FRESH,
-        (r#"node_textfile_mtime_seconds{instance="b",file="/x/redlock-run.prom"}"#, "0+60x10 600x60"),
+        (
+            r#"node_textfile_mtime_seconds{instance="b",file="/x/redlock-run.prom"}"#,
+            "0+60x10 600x60",
+        ),
         (r#"redlock_run_held{instance="a",lock="job"}"#, "0x70"),
         (r#"redlock_run_failed{instance="a",lock="job"}"#, "1x20 0x50"),
         (r#"redlock_run_failed{instance="b",lock="job"}"#, "1x70"),

@@ -30,9 +30,9 @@ fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
     write_executable(&dir.path().join("work"), WORK, 0o755);
     let tasks: Vec<String> =
         (0..trials(60)).map(|task| format!("customer-{} task {task}", task % 7)).collect();
-    server
-        .redis
-        .send(&[&["RPUSH", "tasks"], &tasks.iter().map(String::as_str).collect::<Vec<_>>()[..]].concat());
+    server.redis.send(
+        &[&["RPUSH", "tasks"], &tasks.iter().map(String::as_str).collect::<Vec<_>>()[..]].concat(),
+    );
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/queue/worker");
     let worker = || {
         let run = Run::of(&example, ["./work"])
@@ -56,7 +56,8 @@ fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
     }
     drop(workers);
     wait_until("all processes have exited", Duration::from_secs(20), || {
-        // A process that a worker started just before it was killed can survive and wait for another task.
+        // A process that a worker started just before it was killed can survive and wait for
+        // another task.
         let survivors = dir.processes();
         for process in &survivors {
             process.signal(SIGKILL);

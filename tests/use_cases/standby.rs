@@ -1,4 +1,5 @@
-//! A daemon with `--standby`: what its hosts print, and what monitoring says of hand-overs and crashes.
+//! A daemon with `--standby`: what its hosts print, and what monitoring says of hand-overs and
+//! crashes.
 
 mod supervised;
 
@@ -16,7 +17,8 @@ fn leader(fleet: &Fleet) -> Holding {
 }
 
 fn standing_by(fleet: &Fleet) -> Running {
-    let mut run = fleet.job(&["--standby"], "./backup", SLEEPS).env("REDLOCK_RUN_WAIT", "0").spawn();
+    let mut run =
+        fleet.job(&["--standby"], "./backup", SLEEPS).env("REDLOCK_RUN_WAIT", "0").spawn();
     run.wait_for_stderr("standing by");
     run
 }
@@ -51,7 +53,8 @@ fn a_host_says_once_that_it_stands_by_and_once_that_it_is_active() {
     second.run.wait_for_stderr(active);
     let said = second.run.stderr_so_far();
     assert!(
-        said.starts_with("redlock-run: standing by: lock 'job' is held by ") && said.lines().count() == 2,
+        said.starts_with("redlock-run: standing by: lock 'job' is held by ")
+            && said.lines().count() == 2,
         "{said}"
     );
     fleet.end(second, terminate);
@@ -68,10 +71,14 @@ fn an_orderly_hand_over_is_green_throughout() {
             fleet.is_green();
             current = hand_over(&fleet, current, |old| old.run.signal(signal));
         }
-        current =
-            hand_over(&fleet, current, |_| fleet.run(&["stop", KEY]).finish().any_output().expect_status(0));
+        current = hand_over(&fleet, current, |_| {
+            fleet.run(&["stop", KEY]).finish().any_output().expect_status(0)
+        });
         fleet.is_green();
-        assert_eq!(fleet.status(&["--failed", "--overdue", "--max-age", "10m", KEY]), (0, String::new()));
+        assert_eq!(
+            fleet.status(&["--failed", "--overdue", "--max-age", "10m", KEY]),
+            (0, String::new())
+        );
         // A restart on the only host.
         fleet.end(current, terminate);
         fleet.is_green();
@@ -126,7 +133,8 @@ fn a_daemon_that_exits_with_0_by_itself_has_crashed() {
 }
 
 #[test]
-fn a_daemon_whose_hosts_have_all_shut_down_is_red_after_a_minute_until_one_starts_or_it_is_forgotten() {
+fn a_daemon_whose_hosts_have_all_shut_down_is_red_after_a_minute_until_one_starts_or_it_is_forgotten()
+ {
     let fleet = Fleet::new(1);
     fleet.end(leader(&fleet), terminate);
     fleet.is_green();
@@ -200,8 +208,10 @@ fn a_standby_inside_a_run_of_the_same_key_is_refused() {
     let nested = fleet.job(&[], "./backup", "redlock-run --standby --key job -- echo ran").finish();
     nested.stderr_contains("--standby cannot").expect_status(78);
     assert!(!fleet.nodes[0].redis.exists(KEY));
-    let other =
-        Run::on(&fleet.nodes[0], ["-k", "other", "-c", "redlock-run -q --standby -k job -- echo ran"]);
+    let other = Run::on(
+        &fleet.nodes[0],
+        ["-k", "other", "-c", "redlock-run -q --standby -k job -- echo ran"],
+    );
     other.finish().stdout("ran\n").expect_status(0);
 }
 

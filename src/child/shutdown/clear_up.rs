@@ -11,10 +11,15 @@ use crate::clock::BootTime;
 use nix::unistd::{Pid, getpid, getsid};
 
 impl Shutdown {
-    /// After the leader has ended, checks on the other processes that must end, and kills the rest of the group after
-    /// `--kill-after`. Returns when to call it again.
-    pub(super) fn end_remaining_processes(&mut self, send_report: &mut dyn FnMut(Report)) -> BootTime {
-        let Some(LeaderEnd { at: ended_at, status }) = self.leader_end else { return BootTime::NEVER };
+    /// After the leader has ended, checks on the other processes that must end, and kills the rest
+    /// of the group after `--kill-after`. Returns when to call it again.
+    pub(super) fn end_remaining_processes(
+        &mut self,
+        send_report: &mut dyn FnMut(Report),
+    ) -> BootTime {
+        let Some(LeaderEnd { at: ended_at, status }) = self.leader_end else {
+            return BootTime::NEVER;
+        };
         let now = BootTime::now();
         let must_end = self.plan.shared.must_end();
         let (remaining, kill_at) = if must_end == EndScope::Tree {
@@ -37,18 +42,26 @@ impl Shutdown {
             self.report_scope_ended(must_end, send_report);
             return BootTime::NEVER;
         };
-        // A leader that handled the signal may have passed it on, and a second TERM could abort the clean-up.
+        // A leader that handled the signal may have passed it on, and a second TERM could abort the
+        // clean-up.
         let was_killed = matches!(status, JobStatus::Killed(_));
         if was_killed || now >= ended_at + self.plan.policy.kill_after / 2 {
             self.terminate_other_groups(&remaining);
         }
-        // While the lease is being renewed, the remaining processes do not get KILL at its present end.
-        let killed_at =
-            kill_at.min(if self.lease_term_sent { self.kill_deadline() } else { self.cutoff_deadline() });
-        if self.rest_was_spared() && (was_killed || now >= ended_at + killed_at.after(ended_at) / 2) {
+        // While the lease is being renewed, the remaining processes do not get KILL at its present
+        // end.
+        let killed_at = kill_at.min(if self.lease_term_sent {
+            self.kill_deadline()
+        } else {
+            self.cutoff_deadline()
+        });
+        if self.rest_was_spared() && (was_killed || now >= ended_at + killed_at.after(ended_at) / 2)
+        {
             match must_end {
                 EndScope::Tree => self.terminate(),
-                EndScope::Group | EndScope::Leader => self.signal_rest_of_group(self.plan.policy.term_signal),
+                EndScope::Group | EndScope::Leader => {
+                    self.signal_rest_of_group(self.plan.policy.term_signal)
+                }
             }
         }
         if now >= kill_at {
@@ -59,7 +72,8 @@ impl Shutdown {
                 let job = ProcessTree::find(guard.pid, 0, &OtherChildren::default());
                 job.send_signal(libc::SIGKILL, None, SparedProcesses::Guards);
             }
-            remaining.retain(|process| !process.is_guard || now >= kill_at + NESTED_GUARD_GRACE_PERIOD);
+            remaining
+                .retain(|process| !process.is_guard || now >= kill_at + NESTED_GUARD_GRACE_PERIOD);
             self.signal_group(&remaining, libc::SIGKILL);
             return now + MAX_KILL_DELAY;
         }
@@ -67,7 +81,8 @@ impl Shutdown {
         (now + self.poll_interval).min(kill_at)
     }
 
-    /// Whether `--signal-main` has kept a request to end from the other processes, and they have had none since.
+    /// Whether `--signal-main` has kept a request to end from the other processes, and they have
+    /// had none since.
     pub(super) fn rest_was_spared(&self) -> bool {
         self.plan.policy.leader_only
             && self.plan.shared.leader_only_signal().is_some()
@@ -84,15 +99,17 @@ impl Shutdown {
         }
     }
 
-    /// The other processes in the leader's group, and the job's orphans in its session. Includes exiting processes and
-    /// the zombies that this call reaps, because their children may have been reparented to us since the scan.
+    /// The other processes in the leader's group, and the job's orphans in its session. Includes
+    /// exiting processes and the zombies that this call reaps, because their children may have been
+    /// reparented to us since the scan.
     fn remaining_in_group(&self) -> Option<Vec<Process>> {
         let me = getpid().as_raw();
         let mut remaining = process::list_all_before(self.kill_deadline())?;
         let group = self.job_group();
         let session = |pid| getsid(Some(Pid::from_raw(pid)));
         remaining.retain(|process| {
-            let mine = process.parent == me && self.other_children.belongs_to_job(process, self.leader);
+            let mine =
+                process.parent == me && self.other_children.belongs_to_job(process, self.leader);
             let counts = if process.group == group {
                 mine || group == self.leader
             } else {
@@ -108,14 +125,17 @@ impl Shutdown {
         Some(remaining)
     }
 
-    /// Sends TERM, once, to the orphans outside the leader's group, which no forwarded signal has reached.
+    /// Sends TERM, once, to the orphans outside the leader's group, which no forwarded signal has
+    /// reached.
     fn terminate_other_groups(&mut self, remaining: &[Process]) {
         let group = self.job_group();
-        for process in
-            remaining.iter().filter(|process| process.group != group && !process.is_dead && !process.is_guard)
+        for process in remaining
+            .iter()
+            .filter(|process| process.group != group && !process.is_dead && !process.is_guard)
         {
             let target = if process.group == process.pid { -process.pid } else { process.pid };
-            if !self.signalled_targets.contains(&target) && !self.signalled_targets.contains(&-process.group)
+            if !self.signalled_targets.contains(&target)
+                && !self.signalled_targets.contains(&-process.group)
             {
                 self.signalled_targets.push(target);
                 sys::send_signal(target, self.plan.policy.term_signal);
@@ -128,8 +148,11 @@ impl Shutdown {
         if self.has_own_group() {
             sys::send_signal(-self.leader, signal);
         }
-        // The processes outside the group are our children, so their pids are not reused. The dead ones were reaped just now.
-        for process in remaining.iter().filter(|process| process.group != self.leader && !process.is_dead) {
+        // The processes outside the group are our children, so their pids are not reused. The dead
+        // ones were reaped just now.
+        for process in
+            remaining.iter().filter(|process| process.group != self.leader && !process.is_dead)
+        {
             sys::send_signal(process.pid, signal);
         }
     }

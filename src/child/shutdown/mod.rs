@@ -1,7 +1,7 @@
 //! Ends a job: finds out which of its processes live, and which of them must get TERM or KILL now.
 //!
-//! The job's parent does this: the guard, or the wrapper (`--no-guard`, or when the guard died). [`Shutdown::step`] makes
-//! all decisions from the shared state and the clock; it never waits.
+//! The job's parent does this: the guard, or the wrapper (`--no-guard`, or when the guard died).
+//! [`Shutdown::step`] makes all decisions from the shared state and the clock; it never waits.
 //!
 //! | [`Trigger`] | TERM to every process | KILL |
 //! |---|---|---|
@@ -9,10 +9,12 @@
 //! | the lock is lost, the wrapper has died | at once | after that grace |
 //! | the time limit, `stop --force` | then | after `--kill-after` |
 //!
-//! If several apply, TERM is sent once and the first KILL wins. Otherwise the leader's end decides: see `leftovers`.
+//! If several apply, TERM is sent once and the first KILL wins. Otherwise the leader's end decides:
+//! see `leftovers`.
 //!
-//! With `--signal-main`, only the leader gets that TERM. The others get theirs after the leader has ended: at once if a
-//! signal killed it, and otherwise halfway to their KILL. The times of KILL do not change.
+//! With `--signal-main`, only the leader gets that TERM. The others get theirs after the leader has
+//! ended: at once if a signal killed it, and otherwise halfway to their KILL. The times of KILL do
+//! not change.
 
 mod clear_up;
 
@@ -27,13 +29,15 @@ use crate::clock::BootTime;
 use nix::unistd::getpid;
 use std::time::Duration;
 
-/// The initial delay between rounds of KILL. Each round catches the processes that were forked since the last round.
+/// The initial delay between rounds of KILL. Each round catches the processes that were forked
+/// since the last round.
 const INITIAL_KILL_DELAY: Duration = Duration::from_millis(2);
 
 /// The maximum delay between rounds of KILL.
 const MAX_KILL_DELAY: Duration = Duration::from_millis(20);
 
-/// A job that has survived KILL for this long, while its lock is kept, gets KILL again at this interval.
+/// A job that has survived KILL for this long, while its lock is kept, gets KILL again at this
+/// interval.
 const SURVIVOR_KILL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The initial polling interval while the group is cleaning up.
@@ -42,7 +46,8 @@ const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum polling interval while the group is cleaning up.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// If the job is killed before its lease ends, the guards of nested runs get this long to release their own locks.
+/// If the job is killed before its lease ends, the guards of nested runs get this long to release
+/// their own locks.
 const NESTED_GUARD_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// When and how the leader has ended.
@@ -74,7 +79,8 @@ pub(super) struct Shutdown {
     leftovers_killed: bool,
     /// The processes besides the leader have been sent TERM by us.
     rest_was_signalled: bool,
-    /// The processes (pid) and groups (negative id) that [`Self::terminate_other_groups`] has signalled.
+    /// The processes (pid) and groups (negative id) that [`Self::terminate_other_groups`] has
+    /// signalled.
     signalled_targets: Vec<i32>,
     /// The wrapper or the guard is dead: the job ends with its lease, whatever `--on-lost` says.
     is_abandoned: bool,
@@ -104,26 +110,30 @@ impl Shutdown {
         }
     }
 
-    /// Called when the wrapper has died. Ends the job if it is still running, since the lease is no longer renewed and
-    /// the guard will release the lock.
+    /// Called when the wrapper has died. Ends the job if it is still running, since the lease is no
+    /// longer renewed and the guard will release the lock.
     pub(super) fn handle_wrapper_death(&mut self, send_report: &mut dyn FnMut(Report)) {
         self.check_leader_and_reap(send_report);
-        // If the leader was killed along with the wrapper (`kill -9 %1`), the rest of the job must end too.
-        let by_itself = matches!(self.leader_end, Some(LeaderEnd { status: JobStatus::Exited(_), .. }));
+        // If the leader was killed along with the wrapper (`kill -9 %1`), the rest of the job must
+        // end too.
+        let by_itself =
+            matches!(self.leader_end, Some(LeaderEnd { status: JobStatus::Exited(_), .. }));
         if !by_itself || self.plan.shared.must_end() != EndScope::Leader {
             self.plan.shared.stop_by(BootTime::now() + self.plan.policy.grace);
         }
         self.is_abandoned = true;
     }
 
-    /// Called when the guard has died, which kills the leader. Makes the next step kill the rest of the job.
+    /// Called when the guard has died, which kills the leader. Makes the next step kill the rest of
+    /// the job.
     pub(super) fn handle_guard_death(&mut self) {
         self.plan.shared.stop_by(BootTime::now());
         self.lease_term_sent = true;
         self.is_abandoned = true;
     }
 
-    /// Whether all processes that must end have ended. Checks only the leader; [`Self::step`] checks the others.
+    /// Whether all processes that must end have ended. Checks only the leader; [`Self::step`]
+    /// checks the others.
     pub(super) fn is_over(&mut self, send_report: &mut dyn FnMut(Report)) -> bool {
         self.check_leader_and_reap(send_report);
         if self.leader_end.is_some() && self.plan.shared.must_end() == EndScope::Leader {
@@ -153,7 +163,8 @@ impl Shutdown {
         if self.all_ended() { BootTime::NEVER } else { next.min(again) }
     }
 
-    /// Sends TERM and later KILL to the whole job, as the module's table says. Returns when to call it again.
+    /// Sends TERM and later KILL to the whole job, as the module's table says. Returns when to call
+    /// it again.
     fn enforce_deadlines(&mut self, send_report: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
         let deadline = self.lease_deadline();
@@ -169,9 +180,10 @@ impl Shutdown {
                 self.kill_tree(trigger, send_report).min(next).min(deadline)
             }
             _ if due == BootTime::NEVER => next,
-            _ => {
-                self.snapshot.scan_if_due(due, getpid().as_raw(), self.leader, &self.other_children).min(next)
-            }
+            _ => self
+                .snapshot
+                .scan_if_due(due, getpid().as_raw(), self.leader, &self.other_children)
+                .min(next),
         }
     }
 
@@ -201,7 +213,11 @@ impl Shutdown {
     }
 
     /// Sends TERM at the time limit, or after `stop --force`. Returns when to call it again.
-    fn terminate_if_cut_off(&mut self, now: BootTime, send_report: &mut dyn FnMut(Report)) -> BootTime {
+    fn terminate_if_cut_off(
+        &mut self,
+        now: BootTime,
+        send_report: &mut dyn FnMut(Report),
+    ) -> BootTime {
         if self.cutoff.is_some() {
             return BootTime::NEVER;
         }
@@ -212,7 +228,8 @@ impl Shutdown {
         if now < at {
             return at;
         }
-        // A command that has ended in time has not timed out, and `end_remaining_processes` ends the processes that it has left behind.
+        // A command that has ended in time has not timed out, and `end_remaining_processes` ends
+        // the processes that it has left behind.
         if trigger == Trigger::Force || self.leader_end.is_none() {
             self.cutoff = Some(Cutoff { at, trigger });
             self.plan.shared.require_end(EndScope::Tree);
@@ -224,8 +241,8 @@ impl Shutdown {
         BootTime::NEVER
     }
 
-    /// Sends TERM, and CONT so that stopped processes can act on it. With `--signal-main`, a living leader is the only one
-    /// to get TERM.
+    /// Sends TERM, and CONT so that stopped processes can act on it. With `--signal-main`, a living
+    /// leader is the only one to get TERM.
     fn terminate(&mut self) {
         let signal = self.plan.policy.term_signal;
         if self.plan.policy.leader_only && self.leader_end.is_none() {
@@ -247,7 +264,8 @@ impl Shutdown {
                 sys::send_signal(-group, signal);
             }
             if let Some(tree) = &tree {
-                // The wrapper of a nested run cannot pass KILL or STOP on, and its job may need CONT even if that wrapper was not stopped.
+                // The wrapper of a nested run cannot pass KILL or STOP on, and its job may need
+                // CONT even if that wrapper was not stopped.
                 let is_direct = matches!(signal, libc::SIGKILL | libc::SIGSTOP | libc::SIGCONT);
                 tree.send_signal(
                     signal,
@@ -258,8 +276,8 @@ impl Shutdown {
         }
     }
 
-    /// Sends KILL to the whole tree. The group and the snapshot come first, so that they cannot fork during the scan for
-    /// the remaining processes.
+    /// Sends KILL to the whole tree. The group and the snapshot come first, so that they cannot
+    /// fork during the scan for the remaining processes.
     fn kill_tree(&mut self, trigger: Trigger, send_report: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
         let killed_at = self.kill_record.map_or(now, |record| record.first_sent_at);
@@ -267,7 +285,8 @@ impl Shutdown {
         if self.kill_record.replace(record) != Some(record) {
             send_report(Report::KillSent(trigger));
         }
-        let spares_guards = now < self.plan.shared.kill_at().min(killed_at + NESTED_GUARD_GRACE_PERIOD);
+        let spares_guards =
+            now < self.plan.shared.kill_at().min(killed_at + NESTED_GUARD_GRACE_PERIOD);
         let spare = if spares_guards { SparedProcesses::Guards } else { SparedProcesses::None };
         if self.has_own_group() {
             sys::send_signal(-self.leader, libc::SIGKILL);
@@ -285,7 +304,8 @@ impl Shutdown {
         BootTime::now() + delay
     }
 
-    /// Returns when the job gets KILL. A scan of `/proc` must give up at that time, because on a busy machine a scan can outlast the lease.
+    /// Returns when the job gets KILL. A scan of `/proc` must give up at that time, because on a
+    /// busy machine a scan can outlast the lease.
     fn kill_deadline(&self) -> BootTime {
         self.lease_deadline().min(self.cutoff_deadline())
     }
@@ -300,7 +320,12 @@ impl Shutdown {
     }
 
     fn tree_before_kill_deadline(&self) -> Option<ProcessTree> {
-        ProcessTree::find_before(self.kill_deadline(), getpid().as_raw(), self.leader, &self.other_children)
+        ProcessTree::find_before(
+            self.kill_deadline(),
+            getpid().as_raw(),
+            self.leader,
+            &self.other_children,
+        )
     }
 
     /// All processes of the job.
@@ -320,11 +345,16 @@ impl Shutdown {
             return sys::reap_zombies(&[self.leader]);
         };
         self.leader_end = Some(LeaderEnd { at: BootTime::now(), status });
-        let rest = rest_of_group(status, self.plan.shared.leader_only_signal(), self.plan.shared.must_end());
+        let rest = rest_of_group(
+            status,
+            self.plan.shared.leader_only_signal(),
+            self.plan.shared.must_end(),
+        );
         if rest != RestOfGroup::MayLive {
             self.plan.shared.require_end(EndScope::Group);
         }
-        // `end_remaining_processes` signals the processes that `--signal-main` has spared, also those outside the group.
+        // `end_remaining_processes` signals the processes that `--signal-main` has spared, also
+        // those outside the group.
         if let RestOfGroup::GetsSignal(signal) = rest
             && !self.rest_was_spared()
         {

@@ -1,8 +1,9 @@
 //! The wrapper's main loop while the job runs.
 //!
-//! It forwards signals, stops the wrapper when the job is stopped, and reads the reports of the job's parent. The guard
-//! ends the job when the lease ends. If the guard is late, the wrapper kills the job; if the guard dies, the wrapper
-//! takes over its work. The loop neither talks to Redis nor prints: it returns a [`JobEvent`] to the caller.
+//! It forwards signals, stops the wrapper when the job is stopped, and reads the reports of the
+//! job's parent. The guard ends the job when the lease ends. If the guard is late, the wrapper
+//! kills the job; if the guard dies, the wrapper takes over its work. The loop neither talks to
+//! Redis nor prints: it returns a [`JobEvent`] to the caller.
 
 mod takeover;
 
@@ -26,7 +27,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
-/// The wrapper keeps the caller's descriptors for this long, so that a short run does not pay for closing them.
+/// The wrapper keeps the caller's descriptors for this long, so that a short run does not pay for
+/// closing them.
 const DESCRIPTOR_RELEASE_DELAY: Duration = Duration::from_millis(50);
 
 /// A signal that may have been a request to terminate.
@@ -64,7 +66,8 @@ pub enum JobEvent {
     Woken,
     /// The whole job must end, and has been sent TERM.
     TermSent(Trigger),
-    /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept until the job is over.
+    /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept
+    /// until the job is over.
     SurvivedKill,
     /// The guard died, and we are ending the job.
     GuardDied,
@@ -102,17 +105,23 @@ impl Job {
     }
 
     /// Waits for the next event. Also returns when `event_fd` becomes readable, or at `until`.
-    pub fn next(&mut self, signals: &mut Signals, event_fd: BorrowedFd<'_>, until: BootTime) -> JobEvent {
+    pub fn next(
+        &mut self,
+        signals: &mut Signals,
+        event_fd: BorrowedFd<'_>,
+        until: BootTime,
+    ) -> JobEvent {
         loop {
             let next = self.process_reports();
             if let Some(event) = self.events.pop_front() {
                 return event;
             }
-            // Read signals before checking for the end: if ^C ended the leader, we got SIGINT too, and must wait for the
-            // whole group.
+            // Read signals before checking for the end: if ^C ended the leader, we got SIGINT too,
+            // and must wait for the whole group.
             let child_changed = self.handle_signals(signals);
             if child_changed && matches!(self.parent, Parent::Wrapper { .. }) {
-                // The child may have exited or stopped after `process_reports`. We have consumed its SIGCHLD, so check again now.
+                // The child may have exited or stopped after `process_reports`. We have consumed
+                // its SIGCHLD, so check again now.
                 continue;
             }
             if let Some(end) = self.state.end_if_over(self.plan.shared) {
@@ -140,9 +149,9 @@ impl Job {
         self.parent.wake_guard();
     }
 
-    /// Sends `signal` to the job and requires its whole group to end. Returns false if there is no job yet. Unlike a
-    /// signal to the wrapper, this does not suggest that the host is going down, so it does not set
-    /// [`JobEnd::wrapper_signalled`].
+    /// Sends `signal` to the job and requires its whole group to end. Returns false if there is no
+    /// job yet. Unlike a signal to the wrapper, this does not suggest that the host is going down,
+    /// so it does not set [`JobEnd::wrapper_signalled`].
     pub fn stop(&mut self, signal: i32) -> bool {
         let leader = self.pid();
         let has_job = self.parent.may_signal(leader);
@@ -189,7 +198,8 @@ impl Job {
         }
     }
 
-    /// Releases the caller's descriptors once that is due. The job, or the guard on its behalf, has had its own copies since its fork. Returns when to call it again.
+    /// Releases the caller's descriptors once that is due. The job, or the guard on its behalf, has
+    /// had its own copies since its fork. Returns when to call it again.
     fn release_descriptors_if_due(&mut self) -> BootTime {
         if BootTime::now() >= self.release_descriptors_at {
             self.release_descriptors_at = BootTime::NEVER;
@@ -200,7 +210,8 @@ impl Job {
         self.release_descriptors_at
     }
 
-    /// Reads the guard's reports or, without a guard, runs the shutdown step itself. Returns when to call it again.
+    /// Reads the guard's reports or, without a guard, runs the shutdown step itself. Returns when
+    /// to call it again.
     fn process_reports(&mut self) -> BootTime {
         self.receive_reports();
         loop {
@@ -208,7 +219,8 @@ impl Job {
             let mut reports = Vec::new();
             let next = shutdown.step(&mut |report| reports.push(report));
             let must_end = self.plan.shared.must_end();
-            // Read the channel first: the job's `Started` must be handled before an `Ended` in `reports`.
+            // Read the channel first: the job's `Started` must be handled before an `Ended` in
+            // `reports`.
             self.receive_reports();
             for report in reports {
                 self.handle_report(report);
@@ -240,18 +252,21 @@ impl Job {
         match (report, self.state.phase) {
             (Report::Started(pid), JobPhase::Starting) => self.state.phase = JobPhase::Running(pid),
             (Report::NotRun(reason), _) => self.state.phase = JobPhase::Failed(reason),
-            (Report::Ended(_), JobPhase::Starting) if BootTime::now() >= self.plan.shared.term_at() => {
+            (Report::Ended(_), JobPhase::Starting)
+                if BootTime::now() >= self.plan.shared.term_at() =>
+            {
                 self.state.phase = JobPhase::Failed(JobEndReason::NeverStarted);
             }
-            // The pre-forked process was killed while it waited for the lock. It still had the guard's process name, so
-            // report a killed guard.
+            // The pre-forked process was killed while it waited for the lock. It still had the
+            // guard's process name, so report a killed guard.
             (Report::Ended(_), JobPhase::Starting) => {
                 self.state.phase = JobPhase::Failed(JobEndReason::NoGuard);
             }
             (Report::Ended(status), JobPhase::Running(pid)) => {
                 let now = BootTime::now();
                 // If the lease ran out before the process could exec, the command never started.
-                let was_waiting = now >= self.plan.shared.term_at() && self.plan.shared.forbid_start();
+                let was_waiting =
+                    now >= self.plan.shared.term_at() && self.plan.shared.forbid_start();
                 self.state.phase = if was_waiting {
                     JobPhase::Failed(JobEndReason::NeverStarted)
                 } else {
@@ -266,7 +281,8 @@ impl Job {
             (Report::Stopped(signal), JobPhase::Running(pid)) => {
                 if self.forwarder.should_stop_with_job(signal) {
                     self.plan.shared.set_wrapper_stops_with_job(true);
-                    // Do not stop if the job has already been resumed. If it is resumed later, the guard resumes us too.
+                    // Do not stop if the job has already been resumed. If it is resumed later, the
+                    // guard resumes us too.
                     if Process::is_stopped(pid) {
                         sys::stop_with_signal(signal);
                     }
@@ -281,7 +297,8 @@ impl Job {
                 }
             }
             (Report::TermSent(trigger), _) => {
-                let is_first = !self.state.was_ended_by_lease && self.state.reason_at_guard_death.is_none();
+                let is_first =
+                    !self.state.was_ended_by_lease && self.state.reason_at_guard_death.is_none();
                 if is_first && self.state.cutoff_trigger.replace(trigger).is_none() {
                     self.events.push_back(JobEvent::TermSent(trigger));
                 }
@@ -307,37 +324,44 @@ impl Job {
         let mut arrived = signals.take_all();
         if let Parent::Guard(guard) = &self.parent {
             // A SIGCONT from the guard is meant for the wrapper only: do not forward it.
-            arrived.retain(|arrived| (arrived.signal, arrived.sender) != (libc::SIGCONT, Some(guard.pid)));
+            arrived.retain(|arrived| {
+                (arrived.signal, arrived.sender) != (libc::SIGCONT, Some(guard.pid))
+            });
         }
         if !self.holds_start {
-            // Read reports after signals: if the job has still not started, it cannot have received these signals through
-            // its process group.
+            // Read reports after signals: if the job has still not started, it cannot have received
+            // these signals through its process group.
             self.receive_reports();
         }
         let starting = matches!(self.state.phase, JobPhase::Starting);
         let leader = self.pid();
         let child_changed = arrived.iter().any(|arrived| arrived.signal == libc::SIGCHLD);
-        // The wait for the lock discards SIGCHLD, so at the start the guard may be stopped without our knowing.
+        // The wait for the lock discards SIGCHLD, so at the start the guard may be stopped without
+        // our knowing.
         if child_changed || starting {
             self.parent.resume_guard_and_reap_orphans(leader);
         }
         arrived.retain(|arrived| !arrived.is_about_a_child());
         let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
         let not_in_group = starting || self.holds_start;
-        let requests = self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());
+        let requests =
+            self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());
         if self.holds_start && !starting {
-            // The job has joined our group and we have forwarded the earlier signals, so let it exec. It still blocks all
-            // signals, so the kernel merges a standard signal that it received twice.
+            // The job has joined our group and we have forwarded the earlier signals, so let it
+            // exec. It still blocks all signals, so the kernel merges a standard signal that it
+            // received twice.
             self.holds_start = false;
             self.plan.shared.release_hold(StartHold::Wrapper);
         }
         for signal in requests {
-            let hung_up = signal == libc::SIGHUP && self.terminal.as_ref().is_some_and(Terminal::is_hung_up);
-            if signal == libc::SIGTERM || hung_up || matches!(self.state.phase, JobPhase::Ended(..)) {
+            let hung_up =
+                signal == libc::SIGHUP && self.terminal.as_ref().is_some_and(Terminal::is_hung_up);
+            if signal == libc::SIGTERM || hung_up || matches!(self.state.phase, JobPhase::Ended(..))
+            {
                 self.record_termination_request();
             } else {
-                // The job may survive this signal: a daemon reloads on HUP, a prompt discards its line on INT. Decide
-                // later, from the exit status.
+                // The job may survive this signal: a daemon reloads on HUP, a prompt discards its
+                // line on INT. Decide later, from the exit status.
                 self.last_termination_request =
                     Some(TerminationRequest { signal, arrived_at: BootTime::now() });
             }
@@ -345,7 +369,8 @@ impl Job {
         child_changed
     }
 
-    /// Records that a signal asked the job to terminate. Its whole group must then end, not only the leader.
+    /// Records that a signal asked the job to terminate. Its whole group must then end, not only
+    /// the leader.
     fn record_termination_request(&mut self) {
         self.state.wrapper_signalled = true;
         self.plan.shared.require_end(EndScope::Group);

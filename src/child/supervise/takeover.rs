@@ -39,7 +39,10 @@ impl Job {
         match self.backstop.next_step(now, deadline, half_margin) {
             BackstopStep::Nothing => {
                 let other_children = OtherChildren::default();
-                let next = self.snapshot.scan_if_due(deadline, guard, leader, &other_children).min(gives_up);
+                let next = self
+                    .snapshot
+                    .scan_if_due(deadline, guard, leader, &other_children)
+                    .min(gives_up);
                 if now < term_at {
                     return next.min(term_at);
                 }
@@ -53,7 +56,8 @@ impl Job {
                 shared.stop_by(now);
                 self.handle_report(Report::TermSent(Trigger::Lease));
                 self.handle_report(Report::KillSent(Trigger::Lease));
-                // The leader's pid and group id cannot have been reused: the guard is alive and has not reaped it.
+                // The leader's pid and group id cannot have been reused: the guard is alive and has
+                // not reaped it.
                 if matches!(self.state.phase, JobPhase::Running(_)) {
                     if self.plan.group == JobGroup::Own {
                         sys::send_signal(-leader, libc::SIGKILL);
@@ -71,20 +75,26 @@ impl Job {
         now + half_margin
     }
 
-    /// Enforces the time limit and `stop --force`, in case the guard hangs. Returns when to call it again.
+    /// Enforces the time limit and `stop --force`, in case the guard hangs. Returns when to call it
+    /// again.
     pub(super) fn enforce_cutoff(&mut self) -> BootTime {
         if !matches!(self.parent, Parent::Guard(_)) || self.state.was_killed_at_cutoff {
             return BootTime::NEVER;
         }
         let Some(Cutoff { at, trigger }) = self.plan.shared.cutoff() else {
-            return self.plan.policy.time_limit.map_or(BootTime::NEVER, |limit| BootTime::now() + limit);
+            return self
+                .plan
+                .policy
+                .time_limit
+                .map_or(BootTime::NEVER, |limit| BootTime::now() + limit);
         };
         let now = BootTime::now();
         let deadline = at + self.plan.policy.kill_after;
         let half_margin = self.plan.policy.half_margin;
         match self.cutoff_backstop.next_step(now, deadline, half_margin) {
             BackstopStep::Nothing => return deadline,
-            // The lock is safe, so there is time to be sure that the guard hangs. If only leftovers remain, ending them is left to the guard.
+            // The lock is safe, so there is time to be sure that the guard hangs. If only leftovers
+            // remain, ending them is left to the guard.
             BackstopStep::KillTree { guard_hangs: true }
                 if !matches!(self.state.phase, JobPhase::Ended(..))
                     || self.state.cutoff_trigger.is_some() =>
@@ -97,8 +107,8 @@ impl Job {
         now + half_margin
     }
 
-    /// Takes over after the guard has died. The kernel has killed the leader and reparented the job's other processes to
-    /// the wrapper, which must now end them.
+    /// Takes over after the guard has died. The kernel has killed the leader and reparented the
+    /// job's other processes to the wrapper, which must now end them.
     pub(super) fn take_over_from_dead_guard(&mut self) {
         self.state.note_guard_death(self.plan.shared);
         let mut shutdown = Shutdown::new(self.plan, self.pid(), self.other_children.clone());

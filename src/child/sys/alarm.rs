@@ -16,8 +16,13 @@ impl Alarm {
         TimerFd::new(ClockId::CLOCK_BOOTTIME, flags).map(Self)
     }
 
-    /// Waits until one of `fds` is readable, or until `moment`. Returns whether the first of `fds` is readable.
-    pub(in crate::child) fn wait(&self, moment: BootTime, fds: [Option<BorrowedFd<'_>>; 3]) -> bool {
+    /// Waits until one of `fds` is readable, or until `moment`. Returns whether the first of `fds`
+    /// is readable.
+    pub(in crate::child) fn wait(
+        &self,
+        moment: BootTime,
+        fds: [Option<BorrowedFd<'_>>; 3],
+    ) -> bool {
         let _ = if moment == BootTime::NEVER {
             self.0.unset()
         } else {

@@ -9,11 +9,15 @@ pub(in crate::child) fn raw_environment() -> Vec<&'static CStr> {
     unsafe extern "C" {
         static environ: *const *const c_char;
     }
-    // SAFETY: environ is a NULL-terminated array of C strings or NULL, and nothing in this program changes the
-    // environment: the strings live as long as the process.
+    // SAFETY: environ is a NULL-terminated array of C strings or NULL, and nothing in this program
+    // changes the environment: the strings live as long as the process.
     unsafe {
         let entries = (0..).map(|at| *environ.add(at)).take_while(|entry| !entry.is_null());
-        if environ.is_null() { Vec::new() } else { entries.map(|entry| CStr::from_ptr(entry)).collect() }
+        if environ.is_null() {
+            Vec::new()
+        } else {
+            entries.map(|entry| CStr::from_ptr(entry)).collect()
+        }
     }
 }
 
@@ -30,17 +34,22 @@ impl ExecImage {
         Self { argv, environment }
     }
 
-    /// Calls execvpe(3), which searches PATH and runs scripts without `#!` with `/bin/sh`. Returns only on failure.
-    pub(in crate::child) fn execute(&mut self, additions: impl Iterator<Item = &'static CStr>) -> Errno {
+    /// Calls execvpe(3), which searches PATH and runs scripts without `#!` with `/bin/sh`. Returns
+    /// only on failure.
+    pub(in crate::child) fn execute(
+        &mut self,
+        additions: impl Iterator<Item = &'static CStr>,
+    ) -> Errno {
         let environment = self.environment.finish_envp(additions);
-        // SAFETY: both lists are NULL-terminated and their strings live as long as `self`; argv is not empty.
+        // SAFETY: both lists are NULL-terminated and their strings live as long as `self`; argv is
+        // not empty.
         unsafe { libc::execvpe(self.argv[0], self.argv.as_ptr(), environment.as_ptr()) };
         Errno::last()
     }
 }
 
-/// Exits at once, without running destructors, flushing buffers inherited through fork, or spending time on libc's
-/// cleanup.
+/// Exits at once, without running destructors, flushing buffers inherited through fork, or spending
+/// time on libc's cleanup.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: _exit has no preconditions.
     unsafe { libc::_exit(code) }

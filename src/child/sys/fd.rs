@@ -5,11 +5,13 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::Mode;
 use std::os::fd::{AsRawFd, IntoRawFd};
 
-/// [`close_wrapper_fds_except`] scans up to this descriptor, or a little past the guard's own descriptors if those are higher. That covers all descriptors that the wrapper opened, since the kernel assigns the lowest free number.
+/// [`close_wrapper_fds_except`] scans up to this descriptor, or a little past the guard's own
+/// descriptors if those are higher. That covers all descriptors that the wrapper opened, since the
+/// kernel assigns the lowest free number.
 const FD_SCAN_LIMIT: i32 = 256;
 
-/// Raises the guard's descriptor limit to make room for pidfds. Call it after forking the job, which must keep the
-/// caller's limit.
+/// Raises the guard's descriptor limit to make room for pidfds. Call it after forking the job,
+/// which must keep the caller's limit.
 pub(in crate::child) fn raise_descriptor_limit() {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
@@ -21,7 +23,8 @@ pub(in crate::child) fn is_closed(fd: i32) -> bool {
     unsafe { libc::fcntl(fd, libc::F_GETFD) == -1 }
 }
 
-/// Whether `fd` is open and lacks close-on-exec. Every descriptor that this program opens has close-on-exec.
+/// Whether `fd` is open and lacks close-on-exec. Every descriptor that this program opens has
+/// close-on-exec.
 pub(in crate::child) fn survives_exec(fd: i32) -> bool {
     // SAFETY: F_GETFD changes nothing.
     unsafe { libc::fcntl(fd, libc::F_GETFD) == 0 }
@@ -39,14 +42,15 @@ pub(in crate::child) unsafe fn replace_descriptor(fd: i32, other: &impl AsRawFd)
 /// Closes `fd` with close(2).
 ///
 /// # Safety
-/// An object that owns `fd` must never be used or dropped again, because another file may get the same number.
+/// An object that owns `fd` must never be used or dropped again, because another file may get the
+/// same number.
 pub(in crate::child) unsafe fn close_raw(fd: i32) {
     // SAFETY: the caller guarantees that no owner of `fd` is used again.
     unsafe { libc::close(fd) };
 }
 
-/// In the guard: closes the descriptors that the wrapper opened, except `keep`. They are recognised by close-on-exec; the
-/// others come from the caller and stay open for the job.
+/// In the guard: closes the descriptors that the wrapper opened, except `keep`. They are recognised
+/// by close-on-exec; the others come from the caller and stay open for the job.
 ///
 /// # Safety
 /// As for [`close_raw`], for each descriptor that has close-on-exec and is not in `keep`.
@@ -84,12 +88,12 @@ pub(in crate::child) unsafe fn close_all_fds_except(mut keep: [i32; 3]) {
     }
 }
 
-/// Opens `/dev/null` on each of the descriptors 0 to 2 that is closed. Otherwise a connection to Redis would get that number,
-/// and messages for standard error would go there.
+/// Opens `/dev/null` on each of the descriptors 0 to 2 that is closed. Otherwise a connection to
+/// Redis would get that number, and messages for standard error would go there.
 pub(in crate::child) fn open_standard_descriptors() {
     for _ in (0..3).filter(|fd| is_closed(*fd)) {
-        // open(2) returns the lowest free number, so each call fills one gap. Without /dev, fall back to the root
-        // directory, which cannot be written to.
+        // open(2) returns the lowest free number, so each call fills one gap. Without /dev, fall
+        // back to the root directory, which cannot be written to.
         let _ = open("/dev/null", OFlag::O_RDWR, Mode::empty())
             .or_else(|_| open("/", OFlag::O_PATH, Mode::empty()))
             .map(IntoRawFd::into_raw_fd);

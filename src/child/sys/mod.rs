@@ -18,12 +18,14 @@ pub(super) use alarm::Alarm;
 pub use exec::exit_now;
 pub(super) use exec::{ExecImage, raw_environment};
 pub(super) use fd::{
-    close_all_fds_except, close_raw, close_wrapper_fds_except, is_closed, open_standard_descriptors,
-    raise_descriptor_limit, replace_descriptor, survives_exec,
+    close_all_fds_except, close_raw, close_wrapper_fds_except, is_closed,
+    open_standard_descriptors, raise_descriptor_limit, replace_descriptor, survives_exec,
 };
 pub use signal::die_of;
 pub(super) use signal::{
-    PidFd, discard_pending_signals, is_ignored, may_signal, send_signal, send_signal_with_value, set_ignored,
-    stop_with_signal,
+    PidFd, discard_pending_signals, is_ignored, may_signal, send_signal, send_signal_with_value,
+    set_ignored, stop_with_signal,
 };
-pub(super) use wait::{peek_exit_status, reap_zombie, reap_zombies, take_stop_signal, wait_for_child};
+pub(super) use wait::{
+    peek_exit_status, reap_zombie, reap_zombies, take_stop_signal, wait_for_child,
+};

@@ -8,8 +8,9 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::time::TimeSpec;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// Sends `signal` to a process (`target` > 1) or a group (`target` < -1). Returns false if the target does not exist or
-/// permission is denied. All signals to other processes go through this function or a [`PidFd`].
+/// Sends `signal` to a process (`target` > 1) or a group (`target` < -1). Returns false if the
+/// target does not exist or permission is denied. All signals to other processes go through this
+/// function or a [`PidFd`].
 ///
 /// # Panics
 /// On a target that means all processes, or this one's group.
@@ -24,7 +25,11 @@ pub(in crate::child) fn send_signal_with_value(pid: i32, signal: i32, value: usi
     assert!(pid > 1, "refusing to signal {pid}");
     // SAFETY: the value is only copied.
     unsafe {
-        libc::sigqueue(pid, signal, libc::sigval { sival_ptr: std::ptr::without_provenance_mut(value) })
+        libc::sigqueue(
+            pid,
+            signal,
+            libc::sigval { sival_ptr: std::ptr::without_provenance_mut(value) },
+        )
     };
 }
 
@@ -51,7 +56,8 @@ impl PidFd {
         poll(&mut fds, PollTimeout::ZERO) == Ok(0)
     }
 
-    /// Whether the process has exited. This is not the opposite of [`Self::is_alive`], because both are false if a signal interrupts the call.
+    /// Whether the process has exited. This is not the opposite of [`Self::is_alive`], because both
+    /// are false if a signal interrupts the call.
     pub(in crate::child) fn has_exited(&self) -> bool {
         poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
     }
@@ -103,7 +109,8 @@ pub(in crate::child) fn discard_pending_signals() {
     while unsafe { libc::sigtimedwait(all.as_ref(), std::ptr::null_mut(), at_once.as_ref()) } > 0 {}
 }
 
-/// Stops this process with the stop signal `signal`, and returns when the process is continued. The kernel does not stop a process in an orphaned group, where no shell could continue it.
+/// Stops this process with the stop signal `signal`, and returns when the process is continued. The
+/// kernel does not stop a process in an orphaned group, where no shell could continue it.
 pub(in crate::child) fn stop_with_signal(signal: i32) {
     // SAFETY: raise has no preconditions.
     unsafe { libc::raise(signal) };
@@ -113,7 +120,8 @@ pub(in crate::child) fn stop_with_signal(signal: i32) {
     let _ = one.thread_block();
 }
 
-/// Dies of `signal`, as the job did. The init process of a container cannot be killed by its own signals, so it exits with 128+N instead. Leaves no core dump, because the job has left one.
+/// Dies of `signal`, as the job did. The init process of a container cannot be killed by its own
+/// signals, so it exits with 128+N instead. Leaves no core dump, because the job has left one.
 pub fn die_of(signal: i32) -> ! {
     let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
     let _ = nix::sys::prctl::set_dumpable(false);

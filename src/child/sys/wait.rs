@@ -1,4 +1,5 @@
-//! System calls that wait for children and reap them. They use libc, because nix returns an error for a child that a real-time signal has killed.
+//! System calls that wait for children and reap them. They use libc, because nix returns an error
+//! for a child that a real-time signal has killed.
 
 use crate::child::end::JobStatus;
 use nix::errno::Errno;
@@ -16,8 +17,8 @@ struct ChildChange {
 
 /// Calls waitid(2) without blocking. Returns `None` if no child has changed.
 fn poll_child_change(kind: libc::idtype_t, pid: i32, options: i32) -> Option<ChildChange> {
-    // SAFETY: `info` is valid when zeroed and outlives the call. waitid either fills the fields read here or leaves them
-    // zero.
+    // SAFETY: `info` is valid when zeroed and outlives the call. waitid either fills the fields
+    // read here or leaves them zero.
     unsafe {
         let mut info: libc::siginfo_t = std::mem::zeroed();
         let done = libc::waitid(kind, pid.unsigned_abs(), &raw mut info, options | libc::WNOHANG);
@@ -51,7 +52,8 @@ pub(in crate::child) fn reap_zombie(child: i32) -> bool {
 
 /// Reaps dead children, stopping at the first one that is in `keep`.
 pub(in crate::child) fn reap_zombies(keep: &[i32]) {
-    while let Some(ChildChange { pid, .. }) = poll_child_change(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
+    while let Some(ChildChange { pid, .. }) =
+        poll_child_change(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
     {
         if keep.contains(&pid) || !reap_zombie(pid) {
             return;

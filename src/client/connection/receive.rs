@@ -6,7 +6,8 @@ use crate::client::fault::{Fault, FaultKind};
 use crate::clock::BootTime;
 
 impl Connection {
-    /// Makes as much progress as is possible without waiting. Returns `None` if there is no answer yet.
+    /// Makes as much progress as is possible without waiting. Returns `None` if there is no answer
+    /// yet.
     pub(in crate::client) fn advance(&mut self, now: BootTime) -> Option<Result<RawAnswer, Fault>> {
         self.advance_lookup();
         loop {
@@ -15,9 +16,12 @@ impl Connection {
             let answer = match self.receive() {
                 Ok(Received::Intermediate) => None,
                 Ok(Received::PartialReply) => {
-                    // Each command has its own timeout, because a slow network needs a while for hundreds of commands.
-                    self.step =
-                        StepTimes { began_at: now, deadline: self.limit.min(now + self.timeouts.command) };
+                    // Each command has its own timeout, because a slow network needs a while for
+                    // hundreds of commands.
+                    self.step = StepTimes {
+                        began_at: now,
+                        deadline: self.limit.min(now + self.timeouts.command),
+                    };
                     None
                 }
                 Ok(Received::RawAnswer(answer)) => Some(answer),
@@ -28,10 +32,12 @@ impl Connection {
                 Ok(Received::Acks) => self.replica_confirmation(now)?.judge_acks(),
                 Ok(Received::Shards(reply)) => self.replica_confirmation(now)?.judge_shards(reply),
                 Ok(Received::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
-                    if self.location.in_cluster == Some(true) || self.effect == Effect::ChangesOthersData =>
+                    if self.location.in_cluster == Some(true)
+                        || self.effect == Effect::ChangesOthersData =>
                 {
-                    // The ACL recommended by earlier versions does not allow WAIT in a cluster. With Sentinel, a
-                    // user who only stops jobs or frees locks did not need WAIT either.
+                    // The ACL recommended by earlier versions does not allow WAIT in a cluster.
+                    // With Sentinel, a user who only stops jobs or frees locks did not need WAIT
+                    // either.
                     self.location.stop_requiring_replicas(now);
                     self.replica_confirmation(now)?.begin()
                 }
@@ -68,13 +74,13 @@ impl Connection {
         Fault { may_have_executed: session.may_have_executed_request(), ..fault }
     }
 
-    /// After a failure, switches to another server of the cluster. Also stops subscribing if [`Pending::Subscription`] got no
-    /// reply, since some proxies disconnect on unknown commands. Returns `fault` with the name of the server that failed.
+    /// After a failure, switches to another server of the cluster. Also stops subscribing if
+    /// [`Pending::Subscription`] got no reply, since some proxies disconnect on unknown commands.
+    /// Returns `fault` with the name of the server that failed.
     fn leave_failed_server(&mut self, fault: Fault) -> Fault {
         let node = self.location.endpoint().to_string();
         self.location.switch_to_next_fallback();
-        self.wants_subscription &=
-            !matches!(&self.phase, Phase::Session(session) if session.awaits(&Pending::Subscription));
+        self.wants_subscription &= !matches!(&self.phase, Phase::Session(session) if session.awaits(&Pending::Subscription));
         Fault { node, ..fault }
     }
 

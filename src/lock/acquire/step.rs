@@ -11,13 +11,15 @@ use crate::stored::Occupant;
 use std::fmt;
 use std::time::Duration;
 
-/// What to do next. A new attempt follows the step, unless the run starts its job or gives up. Whatever a refused attempt
-/// has won on some nodes is undone before the run sleeps, asks again or gives up.
+/// What to do next. A new attempt follows the step, unless the run starts its job or gives up.
+/// Whatever a refused attempt has won on some nodes is undone before the run sleeps, asks again or
+/// gives up.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Do the last checks on a grant, and then start the job.
     Confirm(Won),
-    /// Ask again at once, because the last attempt's [`Aim`] or its remembered holder no longer applies.
+    /// Ask again at once, because the last attempt's [`Aim`] or its remembered holder no longer
+    /// applies.
     AskAgain,
     /// Ask at once for another slot.
     NextSlot,
@@ -27,9 +29,11 @@ pub(super) enum Step {
     Sleep(Refusal),
     /// Give up, because the lock is busy and the wait is over.
     GiveUpBehind(Refusal),
-    /// Sleep until this random time, so that one of the runs that have split the vote is the first to ask again.
+    /// Sleep until this random time, so that one of the runs that have split the vote is the first
+    /// to ask again.
     BackOff(BootTime),
-    /// Report the fault to the user, and sleep until the time `until`. If `leaves_queue` is set, leave the wait queue for that time.
+    /// Report the fault to the user, and sleep until the time `until`. If `leaves_queue` is set,
+    /// leave the wait queue for that time.
     AwaitRedis { fault: Fault, until: BootTime, leaves_queue: bool },
     /// Find out which keys the ACL denies, and ask again without those keys if we can.
     DropDeniedKeys(Fault),
@@ -37,9 +41,11 @@ pub(super) enum Step {
     Fail(Fault),
     /// Store a lock delay of this length for the holder that Redis has forgotten.
     StoreDelay(Box<Occupancy>, Duration),
-    /// Release our earlier attempt with this index among the unconfirmed ones. The vote then counts as split.
+    /// Release our earlier attempt with this index among the unconfirmed ones. The vote then counts
+    /// as split.
     UndoEarlier(usize),
-    /// The node with this index has met our own attempt. Find out whether that node belongs to the cluster of another node.
+    /// The node with this index has met our own attempt. Find out whether that node belongs to the
+    /// cluster of another node.
     MergeNodes(usize),
     /// Give up for this reason.
     GiveUp(NotAcquired),
@@ -51,8 +57,9 @@ pub(super) struct Refusal {
     pub(super) occupancy: Box<Occupancy>,
     /// The index of the node on which to listen for the release.
     pub(super) node: usize,
-    /// Set if no majority has confirmed the holder, whose value may be left over from a released lock. A run that gives up
-    /// then reports this fault, because it must not skip its job silently.
+    /// Set if no majority has confirmed the holder, whose value may be left over from a released
+    /// lock. A run that gives up then reports this fault, because it must not skip its job
+    /// silently.
     pub(super) fault_if_unconfirmed: Option<Fault>,
 }
 
@@ -72,15 +79,21 @@ impl fmt::Display for Step {
             Self::Enqueue(refusal) => write!(f, "{refusal}; entering the wait queue"),
             Self::Sleep(refusal) => write!(f, "{refusal}; waiting for its release"),
             Self::GiveUpBehind(refusal) => write!(f, "{refusal}; giving up"),
-            Self::BackOff(_) => write!(f, "no run has won a majority of the servers; asking again soon"),
+            Self::BackOff(_) => {
+                write!(f, "no run has won a majority of the servers; asking again soon")
+            }
             Self::AwaitRedis { fault, .. } => write!(f, "{fault}; asking again soon"),
             Self::DropDeniedKeys(fault) => write!(f, "{fault}; finding out which keys are denied"),
             Self::Fail(fault) => write!(f, "{fault}; giving up"),
             Self::StoreDelay(_, length) => {
                 write!(f, "forgotten by Redis; storing a lock delay of {}", show(*length))
             }
-            Self::UndoEarlier(_) => write!(f, "held by an earlier attempt of this run; undoing that"),
-            Self::MergeNodes(_) => write!(f, "two addresses lead to the same key; asking for their clusters"),
+            Self::UndoEarlier(_) => {
+                write!(f, "held by an earlier attempt of this run; undoing that")
+            }
+            Self::MergeNodes(_) => {
+                write!(f, "two addresses lead to the same key; asking for their clusters")
+            }
             Self::GiveUp(_) => write!(f, "not to be had for this run; giving up"),
         }
     }
@@ -96,7 +109,9 @@ impl fmt::Display for Refusal {
             Occupant::Acquire(_) => "held by acquire",
             Occupant::Readers(_) => "held by readers",
             Occupant::Delay(_) => "closed by a lock delay",
-            Occupant::OtherTool | Occupant::Redisson | Occupant::Data(_) => "held by another program",
+            Occupant::OtherTool | Occupant::Redisson | Occupant::Data(_) => {
+                "held by another program"
+            }
         };
         f.write_str(kind)?;
         if let Some(holder) = occupant.holder().filter(|holder| !holder.is_readers()) {

@@ -11,10 +11,11 @@ use std::sync::mpsc::Sender;
 #[derive(Debug)]
 pub enum LeaseEvent {
     Extended(Lease),
-    /// A renewal failed and will be retried; ownership is unknown. Includes the number of consecutive failures.
+    /// A renewal failed and will be retried; ownership is unknown. Includes the number of
+    /// consecutive failures.
     Failing(Fault, u32),
-    /// The lease expired without a reply from Redis, so another run may have the lock. Sent only if the job may outlive
-    /// its lease. If a later renewal succeeds, the lock was never lost.
+    /// The lease expired without a reply from Redis, so another run may have the lock. Sent only if
+    /// the job may outlive its lease. If a later renewal succeeds, the lock was never lost.
     Lapsed,
     /// `redlock-run stop` has asked this run to end. Repeated with each renewal.
     ToStop(StopKind),

@@ -1,5 +1,5 @@
-//! Keeps the lease while the job runs. This file is the main thread's side, `thread.rs` sends the renewals, and `timer.rs`
-//! decides when.
+//! Keeps the lease while the job runs. This file is the main thread's side, `thread.rs` sends the
+//! renewals, and `timer.rs` decides when.
 
 mod events;
 mod thread;
@@ -32,14 +32,16 @@ const SPAWN_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The thread starts only when it has work, so short jobs need none. It locks `nodes` only during a
 /// request, so [`Self::stop`] can normally take the nodes without waiting for the thread.
 pub struct Renewer {
-    /// The state with which the thread starts. The thread gets a copy, because starting it may fail.
+    /// The state with which the thread starts. The thread gets a copy, because starting it may
+    /// fail.
     thread: RenewerThread,
     /// When to start the thread; `None` once it has started.
     start_deadline: Option<BootTime>,
     events: Receiver<LeaseEvent>,
 }
 
-/// The renewer's eventfds. They are created before the lock is taken, so that creating the renewer cannot fail.
+/// The renewer's eventfds. They are created before the lock is taken, so that creating the renewer
+/// cannot fail.
 pub struct RenewerFds {
     stop: EventFd,
     events: EventFd,
@@ -67,8 +69,11 @@ impl Renewer {
             options.timing = options.timing.with_replicas();
             held.lease = options.timing.lease(held.lease.since);
         }
-        let changes =
-            if options.mode.is_shared() { ChangeDetection::Polling } else { ChangeDetection::Notifications };
+        let changes = if options.mode.is_shared() {
+            ChangeDetection::Polling
+        } else {
+            ChangeDetection::Notifications
+        };
         let timer = RenewalTimer::new(&options.timing, &held.lease, at_lease_end, changes);
         let start_deadline = Some(timer.next_renewal());
         let thread = RenewerThread {
@@ -92,8 +97,8 @@ impl Renewer {
         self.start_deadline = self.start_deadline.min(Some(self.thread.start_recorder.due));
     }
 
-    /// Makes the thread ask for no time beyond `end`. The leases that it reports still have their full length, so no job
-    /// may rely on them.
+    /// Makes the thread ask for no time beyond `end`. The leases that it reports still have their
+    /// full length, so no job may rely on them.
     pub(super) fn renew_only_until(&mut self, end: BootTime) {
         self.thread.renew_until = end;
     }
@@ -103,7 +108,8 @@ impl Renewer {
         self.start_deadline.unwrap_or(BootTime::NEVER)
     }
 
-    /// Starts the thread. If that fails for lack of resources, [`Self::start_deadline`] returns the time to retry.
+    /// Starts the thread. If that fails for lack of resources, [`Self::start_deadline`] returns the
+    /// time to retry.
     pub fn start(&mut self, publish_lease: OnExtended) {
         let thread = self.thread.clone();
         let started = spawn_with_signals_blocked("renewer", move || thread.run(&publish_lease));

@@ -2,7 +2,9 @@
 
 use super::events::{EventSender, LeaseEvent, NewOwner};
 use super::timer::{RenewalTimer, RenewerTask, Wakeup};
-use crate::client::{Answer, Fault, Interrupted, Nodes, Subscriptions, sleep_until, sleep_until_readable};
+use crate::client::{
+    Answer, Fault, Interrupted, Nodes, Subscriptions, sleep_until, sleep_until_readable,
+};
 use crate::clock::BootTime;
 use crate::duration::show;
 use crate::lease::Lease;
@@ -20,8 +22,9 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A lock of `acquire --keep-alive` is restored on a node only after this time, which is longer than `redlock-run
-/// release` retries. Otherwise we could undo a release that has reached only that node so far.
+/// A lock of `acquire --keep-alive` is restored on a node only after this time, which is longer
+/// than `redlock-run release` retries. Otherwise we could undo a release that has reached only that
+/// node so far.
 const KEEP_ALIVE_RESTORE_DELAY: Duration = Duration::from_secs(15);
 
 /// Called with each extended lease, at once and in the renewer's thread.
@@ -37,7 +40,8 @@ pub(super) struct RenewerThread {
     /// No renewal asks for a TTL that reaches beyond this time.
     pub(super) renew_until: BootTime,
     pub(super) start_recorder: StartRecorder,
-    /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is restored on it.
+    /// Indexes of the nodes that last replied "not yours". Each counts as a "no" until the lock is
+    /// restored on it.
     pub(super) nodes_without_lock: Vec<usize>,
     pub(super) no_restore_before: BootTime,
     pub(super) stop: Arc<EventFd>,
@@ -55,7 +59,8 @@ enum RenewalOutcome {
 }
 
 impl RenewerThread {
-    /// Renews the lease until the renewer is stopped, the lock is lost, or the job must end because its lease is running out.
+    /// Renews the lease until the renewer is stopped, the lock is lost, or the job must end because
+    /// its lease is running out.
     pub(super) fn run(mut self, publish_lease: &OnExtended) {
         let mut subscriptions = Subscriptions::default();
         while let Ok(wakeup) = self.sleep(&subscriptions) {
@@ -71,7 +76,9 @@ impl RenewerThread {
             let outcome = match task {
                 RenewerTask::Quit => return,
                 RenewerTask::RecordStart => self.record_start(nodes),
-                RenewerTask::Check => self.renew_or_check(nodes, Extend::CHECK_ONLY, wakeup, publish_lease),
+                RenewerTask::Check => {
+                    self.renew_or_check(nodes, Extend::CHECK_ONLY, wakeup, publish_lease)
+                }
                 RenewerTask::Renew => self.renew_or_check(nodes, self.ttl(), wakeup, publish_lease),
             };
             if outcome.is_break() {
@@ -81,7 +88,8 @@ impl RenewerThread {
         }
     }
 
-    /// Sleeps until a request is due, or until a notification has come and the rate limit allows a check.
+    /// Sleeps until a request is due, or until a notification has come and the rate limit allows a
+    /// check.
     fn sleep(&mut self, subscriptions: &Subscriptions) -> Result<Wakeup, Interrupted> {
         let until = self.timer.next_wakeup(self.start_recorder.due);
         if !subscriptions.was_notified
@@ -101,7 +109,8 @@ impl RenewerThread {
         }
     }
 
-    /// Renews the lock for `ttl`, or only checks it. Breaks if the lock is lost or the run has ended.
+    /// Renews the lock for `ttl`, or only checks it. Breaks if the lock is lost or the run has
+    /// ended.
     fn renew_or_check(
         &mut self,
         nodes: &mut Nodes,
@@ -139,7 +148,11 @@ impl RenewerThread {
 
     /// The TTL to ask for now. It is at least a millisecond, because Redis stores no key for less.
     fn ttl(&self) -> Duration {
-        self.options.timing.ttl().min(self.renew_until.after(BootTime::now())).max(Duration::from_millis(1))
+        self.options
+            .timing
+            .ttl()
+            .min(self.renew_until.after(BootTime::now()))
+            .max(Duration::from_millis(1))
     }
 
     fn extend(
@@ -149,7 +162,8 @@ impl RenewerThread {
         limit: BootTime,
         publish_lease: &OnExtended,
     ) -> Result<RenewalOutcome, Interrupted> {
-        // A node that was down during the attempt may only now turn out to be a cluster. A merge renumbers the nodes.
+        // A node that was down during the attempt may only now turn out to be a cluster. A merge
+        // renumbers the nodes.
         if nodes.merge_if_due(&mut self.stop)? {
             self.nodes_without_lock.clear();
         }
@@ -165,12 +179,14 @@ impl RenewerThread {
         let mut round = nodes.begin(request, limit);
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, is_decided)?;
         if count_votes(&round.answers).outcome() == Some(true) && ttl != Extend::CHECK_ONLY {
-            let ours = successful_answers(&round.answers).filter(|answer| answer.reply != Ownership::NotOurs);
+            let ours = successful_answers(&round.answers)
+                .filter(|answer| answer.reply != Ownership::NotOurs);
             let first_sent_at = ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER);
             self.held.lease = self.options.timing.lease(first_sent_at);
             publish_lease(self.held.lease);
             self.events.send(LeaseEvent::Extended(self.held.lease));
-            // The lease is extended. Wait for the remaining replies, which show where the lock must be restored.
+            // The lease is extended. Wait for the remaining replies, which show where the lock must
+            // be restored.
             nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
         let tally = count_votes_with(&round.answers, |index, answer| {
@@ -184,8 +200,8 @@ impl RenewerThread {
         }
         if self.nodes_without_lock.iter().any(|index| !nodes_without_lock.contains(index)) {
             if self.held.joined {
-                // A node that newly lacks our token may still have the outer run's lock. Ask again, and this time join
-                // the lock there.
+                // A node that newly lacks our token may still have the outer run's lock. Ask again,
+                // and this time join the lock there.
                 return self.extend(nodes, ttl, limit, publish_lease);
             } else if self.options.holder.keep_alive {
                 self.no_restore_before = BootTime::now() + KEEP_ALIVE_RESTORE_DELAY;
@@ -194,14 +210,16 @@ impl RenewerThread {
         match tally.outcome() {
             Some(true) => {
                 let replies = round.answers.replies().copied();
-                // Only a majority counts: a node that has missed the end of a stopped run keeps that request.
+                // Only a majority counts: a node that has missed the end of a stopped run keeps
+                // that request.
                 let mut requests: Vec<_> = replies.filter_map(Ownership::stop_request).collect();
                 requests.sort_unstable();
                 if let Some(kind) = requests.into_iter().nth_back(nodes.quorum().needed() - 1) {
                     self.events.send(LeaseEvent::ToStop(kind));
                 }
                 let joined = |answer: &Answer<Ownership>| answer.reply.has_joined();
-                // Only the outer run restores a lock that we have joined, and our next renewal joins it again.
+                // Only the outer run restores a lock that we have joined, and our next renewal
+                // joins it again.
                 let may_restore = BootTime::now() >= self.no_restore_before;
                 if may_restore
                     && !self.nodes_without_lock.is_empty()

@@ -20,7 +20,8 @@ pub enum AtLeaseEnd {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChangeDetection {
     Notifications,
-    /// A reader does not subscribe, because each renewal of a reader changes the key and would notify all the others.
+    /// A reader does not subscribe, because each renewal of a reader changes the key and would
+    /// notify all the others.
     Polling,
 }
 
@@ -28,7 +29,8 @@ pub(super) enum ChangeDetection {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wakeup {
     Timer,
-    /// Redis has reported a change of the lock or has closed the connection, so the lock may be lost.
+    /// Redis has reported a change of the lock or has closed the connection, so the lock may be
+    /// lost.
     Notification,
 }
 
@@ -37,8 +39,8 @@ pub(super) enum RenewerTask {
     /// The job is being terminated, so a longer lease would be of no use.
     Quit,
     RecordStart,
-    /// Ask whether the lock is still ours, without changing it. A renewal would change the key, so an outer and a nested
-    /// run would notify each other endlessly.
+    /// Ask whether the lock is still ours, without changing it. A renewal would change the key, so
+    /// an outer and a nested run would notify each other endlessly.
     Check,
     Renew,
 }
@@ -53,13 +55,15 @@ pub(super) struct RenewalTimer {
     retry_delays: Backoff,
     /// The end of the lease has been reported, and no request has succeeded since.
     has_lapsed: bool,
-    /// Limits the rate of needless checks, which a nested run causes, or a proxy that disconnects after each reply.
+    /// Limits the rate of needless checks, which a nested run causes, or a proxy that disconnects
+    /// after each reply.
     check_delays: Backoff,
     no_check_before: BootTime,
 }
 
 impl RenewalTimer {
-    /// The first renewal comes in half the usual time, because renewing also subscribes to change notifications.
+    /// The first renewal comes in half the usual time, because renewing also subscribes to change
+    /// notifications.
     pub(super) fn new(
         timing: &Timing,
         lease: &Lease,
@@ -82,7 +86,8 @@ impl RenewalTimer {
         self.next_renewal
     }
 
-    /// Until when to sleep unless a notification comes. The record of the run's start is due at `start_record_due`.
+    /// Until when to sleep unless a notification comes. The record of the run's start is due at
+    /// `start_record_due`.
     pub(super) fn next_wakeup(&self, start_record_due: BootTime) -> BootTime {
         self.next_renewal.min(self.start_record_time(start_record_due))
     }
@@ -92,14 +97,16 @@ impl RenewalTimer {
         self.no_check_before.min(self.next_renewal)
     }
 
-    /// Returns when to send the record of the start. That is never while renewals fail, because the record must take no time from their retries.
+    /// Returns when to send the record of the start. That is never while renewals fail, because the
+    /// record must take no time from their retries.
     const fn start_record_time(&self, start_record_due: BootTime) -> BootTime {
         if self.failures == 0 { start_record_due } else { BootTime::NEVER }
     }
 
     /// Returns what the renewer does after this `wakeup`.
     ///
-    /// A renewal that is due is never replaced by a check, because constant notifications would then let the lease run out.
+    /// A renewal that is due is never replaced by a check, because constant notifications would
+    /// then let the lease run out.
     pub(super) fn task(
         &self,
         wakeup: Wakeup,
@@ -108,8 +115,12 @@ impl RenewalTimer {
         now: BootTime,
     ) -> RenewerTask {
         match wakeup {
-            _ if now >= lease.term_at && self.at_lease_end == AtLeaseEnd::JobEnds => RenewerTask::Quit,
-            Wakeup::Timer if now >= self.start_record_time(start_record_due) => RenewerTask::RecordStart,
+            _ if now >= lease.term_at && self.at_lease_end == AtLeaseEnd::JobEnds => {
+                RenewerTask::Quit
+            }
+            Wakeup::Timer if now >= self.start_record_time(start_record_due) => {
+                RenewerTask::RecordStart
+            }
             Wakeup::Notification if now < lease.renew_at => RenewerTask::Check,
             _ => RenewerTask::Renew,
         }
@@ -120,12 +131,14 @@ impl RenewalTimer {
         now >= lease.valid_until && !std::mem::replace(&mut self.has_lapsed, true)
     }
 
-    /// Whether the next request subscribes to notifications. A retry does not, because subscribing may have caused the failure.
+    /// Whether the next request subscribes to notifications. A retry does not, because subscribing
+    /// may have caused the failure.
     pub(super) fn should_subscribe(&self) -> bool {
         self.failures == 0 && self.changes == ChangeDetection::Notifications
     }
 
-    /// Schedules the next request after a majority has confirmed the lock. `lease` is the present lease, which a renewal may just have extended.
+    /// Schedules the next request after a majority has confirmed the lock. `lease` is the present
+    /// lease, which a renewal may just have extended.
     pub(super) fn after_success(&mut self, wakeup: Wakeup, lease: &Lease, now: BootTime) {
         self.failures = 0;
         self.has_lapsed = false;
@@ -140,11 +153,14 @@ impl RenewalTimer {
         }
     }
 
-    /// Schedules a retry after too few nodes have answered. `lease` is the lease from before the request. Returns the number of failures in a row.
+    /// Schedules a retry after too few nodes have answered. `lease` is the lease from before the
+    /// request. Returns the number of failures in a row.
     pub(super) fn after_failure(&mut self, lease: &Lease, now: BootTime) -> u32 {
         self.failures += 1;
-        // The first retry comes at once, because most failures are a connection that was cut while it was idle.
-        let delay = if self.failures == 1 { Duration::ZERO } else { self.retry_delays.next_delay() };
+        // The first retry comes at once, because most failures are a connection that was cut while
+        // it was idle.
+        let delay =
+            if self.failures == 1 { Duration::ZERO } else { self.retry_delays.next_delay() };
         let deadline = match self.at_lease_end {
             AtLeaseEnd::JobEnds => lease.term_at,
             AtLeaseEnd::JobGoesOn => lease.valid_until,
@@ -156,15 +172,18 @@ impl RenewalTimer {
 
 #[cfg(test)]
 mod tests {
-    use super::{AtLeaseEnd, BootTime, ChangeDetection, Duration, RenewalTimer, RenewerTask, Timing, Wakeup};
+    use super::{
+        AtLeaseEnd, BootTime, ChangeDetection, Duration, RenewalTimer, RenewerTask, Timing, Wakeup,
+    };
 
     fn at(millis: u64) -> BootTime {
         BootTime::from_nanos(0) + Duration::from_millis(millis)
     }
 
-    /// Plays `events` with a TTL of 30 s: a renewal is due after 8,066 ms, TERM after 24,198 ms, and the lease ends after
-    /// 29,698 ms. An event is `TIME timer|notified ok|fails`. `options` may have `reader`, `goes-on` and `records`.
-    /// Returns the tasks, and the time of the next wake-up.
+    /// Plays `events` with a TTL of 30 s: a renewal is due after 8,066 ms, TERM after 24,198 ms,
+    /// and the lease ends after 29,698 ms. An event is `TIME timer|notified ok|fails`. `options`
+    /// may have `reader`, `goes-on` and `records`. Returns the tasks, and the time of the next
+    /// wake-up.
     fn play(options: &str, events: &str) -> (String, BootTime) {
         let timing = Timing::new(Duration::from_secs(30), None);
         let mut lease = timing.lease(at(0));
@@ -214,16 +233,31 @@ mod tests {
             ("", "4000 timer ok, 12100 notified ok", "Renew Renew", 20_166..=20_167),
             ("", "4000 timer fails", "Renew", 4000..=4000),
             ("", "4000 timer fails, 4000 timer fails", "Renew Renew-unsubscribed", 4050..=4200),
-            ("", "24100 timer fails, 24190 timer fails", "Renew Renew-unsubscribed", 24_198..=24_198),
+            (
+                "",
+                "24100 timer fails, 24190 timer fails",
+                "Renew Renew-unsubscribed",
+                24_198..=24_198,
+            ),
             ("", "24198 timer ok", "Quit", 4000..=4000),
-            ("goes-on", "29600 timer fails, 29690 timer fails", "Renew Renew-unsubscribed", 29_698..=29_698),
+            (
+                "goes-on",
+                "29600 timer fails, 29690 timer fails",
+                "Renew Renew-unsubscribed",
+                29_698..=29_698,
+            ),
             (
                 "goes-on",
                 "29698 timer fails, 29700 timer fails",
                 "Lapsed+Renew Renew-unsubscribed",
                 29_750..=29_900,
             ),
-            ("goes-on", "30000 timer ok, 60000 timer ok", "Lapsed+Renew Lapsed+Renew", 68_066..=68_067),
+            (
+                "goes-on",
+                "30000 timer ok, 60000 timer ok",
+                "Lapsed+Renew Lapsed+Renew",
+                68_066..=68_067,
+            ),
         ] {
             let (played, wakeup) = play(options, events);
             assert_eq!(played, tasks, "{options}: {events}");

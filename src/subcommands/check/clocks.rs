@@ -1,4 +1,5 @@
-//! Compares the clocks of several independent servers. Fencing tokens follow the clock of the server that issues them.
+//! Compares the clocks of several independent servers. Fencing tokens follow the clock of the
+//! server that issues them.
 
 use super::cycle::ask_node;
 use super::{CheckReport, Grade};
@@ -7,18 +8,28 @@ use crate::clock::BootTime;
 use crate::duration::show;
 use std::time::Duration;
 
-/// Synchronised clocks are much closer than this, and a server takes longer to lose its data and come back.
+/// Synchronised clocks are much closer than this, and a server takes longer to lose its data and
+/// come back.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(1);
 
-/// Warns if the clocks of the nodes at these `indexes` differ by more than the round trips can explain.
-pub(super) fn compare_server_clocks(nodes: &mut Nodes, indexes: &[usize], report: &mut CheckReport) {
+/// Warns if the clocks of the nodes at these `indexes` differ by more than the round trips can
+/// explain.
+pub(super) fn compare_server_clocks(
+    nodes: &mut Nodes,
+    indexes: &[usize],
+    report: &mut CheckReport,
+) {
     let began = BootTime::now();
     // For each node, the earliest and the latest time that its clock can have shown when we began.
     let mut readings = Vec::new();
     for &index in indexes {
         let asked = BootTime::now().after(began);
         let Ok(time) = ask_node(nodes, index, TIME) else { continue };
-        readings.push((index, time.saturating_sub(BootTime::now().after(began)), time.saturating_sub(asked)));
+        readings.push((
+            index,
+            time.saturating_sub(BootTime::now().after(began)),
+            time.saturating_sub(asked),
+        ));
     }
     let ahead = readings.iter().map(|(index, earliest, _)| (*earliest, *index)).max();
     let behind = readings.iter().map(|(index, _, latest)| (*latest, *index)).min();

@@ -1,4 +1,5 @@
-//! Detects other versions of redlock-run on this host: cron may run a different one than the user's shell.
+//! Detects other versions of redlock-run on this host: cron may run a different one than the user's
+//! shell.
 
 use super::{CheckReport, Grade};
 use crate::escape::escape;
@@ -14,17 +15,23 @@ const MAX_VERSION_OUTPUT_BYTES: u64 = 1024;
 
 /// Reports every other version in PATH, and which one cron would run.
 pub(super) fn check_for_other_versions(report: &mut CheckReport) {
-    let Some(ours) = std::env::current_exe().ok().and_then(|path| path.canonicalize().ok()) else { return };
+    let Some(ours) = std::env::current_exe().ok().and_then(|path| path.canonicalize().ok()) else {
+        return;
+    };
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(CRON_DEFAULT_PATH.map(PathBuf::from));
     let mut seen = vec![ours.clone()];
-    for program in folders.filter(|folder| folder.is_absolute()).map(|folder| folder.join("redlock-run")) {
+    for program in
+        folders.filter(|folder| folder.is_absolute()).map(|folder| folder.join("redlock-run"))
+    {
         let Ok(file) = program.canonicalize() else { continue };
         if seen.contains(&file) {
             continue;
         }
         seen.push(file);
-        let (Some(theirs), Some(version)) = (query_version(&program), query_version(&ours)) else { continue };
+        let (Some(theirs), Some(version)) = (query_version(&program), query_version(&ours)) else {
+            continue;
+        };
         if theirs != version {
             let program = escape(program.as_os_str().as_encoded_bytes());
             let text = format!("{program} is version {theirs}, and this is {version}");

@@ -1,5 +1,5 @@
-//! Fits a table to the terminal. If the terminal is too narrow, long names are shortened and whole columns are left
-//! out.
+//! Fits a table to the terminal. If the terminal is too narrow, long names are shortened and whole
+//! columns are left out.
 
 use super::screen::{Cell, Screen, Tone, truncate_end, truncate_middle};
 use unicode_width::UnicodeWidthStr;
@@ -17,14 +17,15 @@ pub(super) const HIDDEN: usize = 0;
 
 pub(super) struct Column {
     pub(super) heading: &'static str,
-    /// The column's minimum width at each step. The table uses the first step that fits the terminal, and gives the
-    /// remaining room to the columns that were cut.
+    /// The column's minimum width at each step. The table uses the first step that fits the
+    /// terminal, and gives the remaining room to the columns that were cut.
     pub(super) min_widths: [usize; LAYOUT_STEPS],
     /// The column contains names, which are shortened in the middle instead of at the end.
     pub(super) has_names: bool,
 }
 
-/// The widest text that each column has had. `--watch` keeps the grid, so that its columns do not jump to and fro.
+/// The widest text that each column has had. `--watch` keeps the grid, so that its columns do not
+/// jump to and fro.
 #[derive(Default)]
 pub(super) struct Grid {
     widest: Vec<usize>,
@@ -38,8 +39,8 @@ impl Grid {
         self.headings.clear();
     }
 
-    /// Formats `rows`. The headings come first if these are the table's first rows, or if the column widths have
-    /// changed. A column without any text is left out.
+    /// Formats `rows`. The headings come first if these are the table's first rows, or if the
+    /// column widths have changed. A column without any text is left out.
     pub(super) fn draw<const N: usize>(
         &mut self,
         screen: Screen,
@@ -60,8 +61,11 @@ impl Grid {
                 row.iter().zip(columns).zip(widths).filter(|(_, width)| *width != HIDDEN)
             {
                 let text = if cell.text.is_empty() { "-" } else { &cell.text };
-                let text =
-                    if column.has_names { truncate_middle(text, width) } else { truncate_end(text, width) };
+                let text = if column.has_names {
+                    truncate_middle(text, width)
+                } else {
+                    truncate_end(text, width)
+                };
                 line += &screen.paint(cell.tone, &text);
                 line += &" ".repeat(width.saturating_sub(text.width()) + COLUMN_GAP);
             }
@@ -73,8 +77,9 @@ impl Grid {
     }
 
     fn fit_column_widths<const N: usize>(&self, columns: &[Column; N], room: usize) -> [usize; N] {
-        let at_step =
-            |step: usize| std::array::from_fn(|at| self.widest[at].min(columns[at].min_widths[step]));
+        let at_step = |step: usize| {
+            std::array::from_fn(|at| self.widest[at].min(columns[at].min_widths[step]))
+        };
         let total = |widths: &[usize; N]| {
             let shown = widths.iter().filter(|width| **width != HIDDEN);
             shown.map(|width| width + COLUMN_GAP).sum::<usize>().saturating_sub(COLUMN_GAP)
@@ -130,7 +135,13 @@ mod tests {
     fn a_column_appears_with_its_first_text_and_never_shrinks() {
         let mut grid = Grid::default();
         assert_eq!(draw(&mut grid, 80, ["job", "", "idle"]), "LOCK  STATE\njob   idle\n");
-        assert_eq!(draw(&mut grid, 80, ["job", "3m40s", "idle"]), "LOCK  TOOK   STATE\njob   3m40s  idle\n");
-        assert_eq!(draw(&mut grid, 80, ["job", "", "idle"]), "LOCK  TOOK   STATE\njob   -      idle\n");
+        assert_eq!(
+            draw(&mut grid, 80, ["job", "3m40s", "idle"]),
+            "LOCK  TOOK   STATE\njob   3m40s  idle\n"
+        );
+        assert_eq!(
+            draw(&mut grid, 80, ["job", "", "idle"]),
+            "LOCK  TOOK   STATE\njob   -      idle\n"
+        );
     }
 }

@@ -43,12 +43,14 @@ impl From<String> for Cell {
 }
 
 impl Screen {
-    /// `None` if standard output is no terminal. A terminal that does not report its size is taken to be unlimited.
+    /// `None` if standard output is no terminal. A terminal that does not report its size is taken
+    /// to be unlimited.
     pub(super) fn detect() -> Option<Self> {
         std::io::stdout().is_terminal().then(|| {
             let size = terminal_size::terminal_size_of(std::io::stdout());
-            let (width, height) =
-                size.map_or((usize::MAX, usize::MAX), |(width, height)| (width.0.into(), height.0.into()));
+            let (width, height) = size.map_or((usize::MAX, usize::MAX), |(width, height)| {
+                (width.0.into(), height.0.into())
+            });
             let has_colour = !anstyle_query::no_color() && anstyle_query::term_supports_color();
             Self { width, height, has_colour }
         })

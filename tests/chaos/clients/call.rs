@@ -28,7 +28,8 @@ pub(crate) enum Kind {
     Reader,
     /// A writer of the released program that `OLD` names.
     OldWriter,
-    /// A writer with `--on-lost warn` that is stopped for longer than its lease, so that its job goes on without the lock.
+    /// A writer with `--on-lost warn` that is stopped for longer than its lease, so that its job
+    /// goes on without the lock.
     LateWriter,
     /// A writer with `--slots`.
     Slots(u64),
@@ -110,7 +111,8 @@ impl Call {
 
     /// Whether this is a run with `--token`.
     pub(crate) fn is_step(&self) -> bool {
-        self.kind != Kind::Release && self.options.iter().any(|option| option.starts_with("--token="))
+        self.kind != Kind::Release
+            && self.options.iter().any(|option| option.starts_with("--token="))
     }
 
     /// The name and value of a variable by which the background process of `--keep-alive` is found.
@@ -144,7 +146,8 @@ impl Call {
             if !process.ends_within(delay) {
                 self.send(context, &process, signal, stopped_for);
             }
-        } else if self.kind == Kind::Pause && self.wait_for_message(context, &process, PAUSE_WAITS) {
+        } else if self.kind == Kind::Pause && self.wait_for_message(context, &process, PAUSE_WAITS)
+        {
             self.waits_since = Some(Moment::now());
         }
         while !process.ends_within(millis(100)) && !context.is_given_up() {}
@@ -182,14 +185,22 @@ impl Call {
     /// Returns false if the process ends without having printed `message`.
     fn wait_for_message(&self, context: &Context, process: &Process, message: &str) -> bool {
         while !process.ends_within(millis(15)) && !context.is_given_up() {
-            if fs::read_to_string(self.stderr_path(&context.dir)).is_ok_and(|text| text.contains(message)) {
+            if fs::read_to_string(self.stderr_path(&context.dir))
+                .is_ok_and(|text| text.contains(message))
+            {
                 return true;
             }
         }
         false
     }
 
-    fn send(&mut self, context: &Context, process: &Process, signal: Signal, stopped_for: Duration) {
+    fn send(
+        &mut self,
+        context: &Context,
+        process: &Process,
+        signal: Signal,
+        stopped_for: Duration,
+    ) {
         let pid = Pid::from_raw(process.child.id().cast_signed());
         self.signal = Some(signal);
         let _ = kill(pid, signal);
@@ -223,7 +234,8 @@ impl Process {
     fn ends_within(&self, limit: Duration) -> bool {
         let limit = PollTimeout::try_from(limit).expect("a short time");
         loop {
-            if let Ok(ready) = poll(&mut [PollFd::new(self.end.as_fd(), PollFlags::POLLIN)], limit) {
+            if let Ok(ready) = poll(&mut [PollFd::new(self.end.as_fd(), PollFlags::POLLIN)], limit)
+            {
                 return ready > 0;
             }
         }

@@ -1,4 +1,5 @@
-//! The clients of a round. Each is a thread that calls `redlock-run` again and again, with random options.
+//! The clients of a round. Each is a thread that calls `redlock-run` again and again, with random
+//! options.
 
 mod call;
 mod operators;
@@ -30,8 +31,8 @@ use crate::support::rng::Rng;
 pub(crate) const LONGEST_TTL: u64 = 3000;
 const SHORTEST_TTL: u64 = 2000;
 
-/// The locks, in the order in which jobs nest them. `acquire` takes them in the same order, which is that of their names.
-/// So the clients cannot deadlock by their own fault.
+/// The locks, in the order in which jobs nest them. `acquire` takes them in the same order, which
+/// is that of their names. So the clients cannot deadlock by their own fault.
 pub(crate) const KEYS: [&str; 3] = ["first", "next", POOL];
 
 /// The lock that has slots.
@@ -42,11 +43,13 @@ const POOL: &str = "pool";
 pub(crate) enum Mix {
     /// Writers and readers compete for one lock while servers fail.
     Contention,
-    /// Writers and readers wait for one lock, and many are killed or stopped. The servers only lose their wait queues.
+    /// Writers and readers wait for one lock, and many are killed or stopped. The servers only lose
+    /// their wait queues.
     Queue,
     /// All kinds of clients use several locks while servers fail.
     Fleet,
-    /// As `Fleet`, but nothing fails and leases are long. So nothing excuses a violation, and no expiry ends a deadlock.
+    /// As `Fleet`, but nothing fails and leases are long. So nothing excuses a violation, and no
+    /// expiry ends a deadlock.
     CalmFleet,
 }
 
@@ -74,7 +77,9 @@ impl Mix {
 
     pub(crate) fn clients(self) -> Vec<Client> {
         match self {
-            Self::Contention => [[runs::compete as Client; 9].as_slice(), &[runs::write_late]].concat(),
+            Self::Contention => {
+                [[runs::compete as Client; 9].as_slice(), &[runs::write_late]].concat()
+            }
             Self::Queue => vec![runs::compete; 10],
             Self::Fleet | Self::CalmFleet => vec![
                 runs::nest,
@@ -144,7 +149,11 @@ impl Context {
             old: settings.old.clone(),
             mix,
             addresses,
-            log: File::options().create(true).append(true).open(dir.join(Self::LOG)).expect("a file"),
+            log: File::options()
+                .create(true)
+                .append(true)
+                .open(dir.join(Self::LOG))
+                .expect("a file"),
             dir,
             end,
             next_number: AtomicUsize::new(0),
@@ -199,7 +208,8 @@ impl Context {
         !self.end.left().is_zero()
     }
 
-    /// Plans a call. `subcommand` is `None` for a run. The call must be passed to [`Self::record`] later.
+    /// Plans a call. `subcommand` is `None` for a run. The call must be passed to [`Self::record`]
+    /// later.
     fn plan(&self, kind: Kind, subcommand: Option<&str>, keys: &[&str], rng: &mut Rng) -> Call {
         let timeout = if self.mix == Mix::CalmFleet { 5000 } else { rng.one_of(&[100, 200, 1000]) };
         let mut options = vec![subcommand.unwrap_or("--key").to_owned()];

@@ -12,7 +12,8 @@ use crate::support::rng::Rng;
 /// The client stops relying on the locks of `acquire` this long before they expire, as a run would.
 pub(super) const EXPIRY_MARGIN: Duration = millis(100);
 
-/// The length of a pause on servers with replicas. The verdict counts it from before the wait, which a failover prolongs.
+/// The length of a pause on servers with replicas. The verdict counts it from before the wait,
+/// which a failover prolongs.
 const PAUSE_OVER_FAILOVER: Duration = millis(9000);
 
 /// How often a client tries `release` or `resume`.
@@ -21,7 +22,8 @@ const TRIES: usize = 5;
 /// The `--slots` of an `acquire` that takes any free slot.
 pub(crate) const SLOTS_OF_ACQUIRE: u64 = 3;
 
-/// Takes one or several locks or a slot, works for a while, perhaps with a run under the token, and releases the locks.
+/// Takes one or several locks or a slot, works for a while, perhaps with a run under the token, and
+/// releases the locks.
 pub(super) fn acquire(context: &Context, rng: &mut Rng) {
     if !context.rest(100..700, rng) {
         return;
@@ -70,9 +72,18 @@ pub(super) fn pause(context: &Context, rng: &mut Rng) {
     if !context.rest(300..2000, rng) {
         return;
     }
-    // The locks are adjacent in the order of nesting. Otherwise a job that the pause waits for could wait for a lock in
-    // between, whose holder needs a paused one. The documentation says that such a pause gives up.
-    let keys = rng.one_of(&[&KEYS[..1], &KEYS[2..], &KEYS[2..], &KEYS[..2], &KEYS[..2], &KEYS[1..], &KEYS]);
+    // The locks are adjacent in the order of nesting. Otherwise a job that the pause waits for
+    // could wait for a lock in between, whose holder needs a paused one. The documentation says
+    // that such a pause gives up.
+    let keys = rng.one_of(&[
+        &KEYS[..1],
+        &KEYS[2..],
+        &KEYS[2..],
+        &KEYS[..2],
+        &KEYS[..2],
+        &KEYS[1..],
+        &KEYS,
+    ]);
     let mut call = context.plan(Kind::Pause, Some("pause"), keys, rng);
     let expires = rng.chance(15);
     if expires {
@@ -84,11 +95,17 @@ pub(super) fn pause(context: &Context, rng: &mut Rng) {
     if rng.chance(15) {
         call.options.push(format!("--wait={}ms", rng.number(50..500)));
     }
-    call.execute(context, &Launch { signal_chance: context.mix.signal_chance(), ..Launch::default() }, rng);
-    // Two complete pauses of one lock last for the longer of their times, and so does a pause that fails after it has
-    // completed a part of its locks. So where that time is long, every pause is followed by `resume`.
-    let is_resumed =
-        call.has_succeeded() && !expires || call.ttl >= PAUSE_OVER_FAILOVER || context.mix == Mix::CalmFleet;
+    call.execute(
+        context,
+        &Launch { signal_chance: context.mix.signal_chance(), ..Launch::default() },
+        rng,
+    );
+    // Two complete pauses of one lock last for the longer of their times, and so does a pause that
+    // fails after it has completed a part of its locks. So where that time is long, every pause is
+    // followed by `resume`.
+    let is_resumed = call.has_succeeded() && !expires
+        || call.ttl >= PAUSE_OVER_FAILOVER
+        || context.mix == Mix::CalmFleet;
     let length = if expires { call.ttl } else { millis(rng.number(50..400)) };
     let has_succeeded = call.has_succeeded();
     context.record(call);
@@ -100,7 +117,8 @@ pub(super) fn pause(context: &Context, rng: &mut Rng) {
     }
 }
 
-/// Calls `release` or `resume` until Redis was available. `acquired` has the number and the token of the `acquire`.
+/// Calls `release` or `resume` until Redis was available. `acquired` has the number and the token
+/// of the `acquire`.
 pub(super) fn undo(
     context: &Context,
     kind: Kind,
@@ -109,8 +127,12 @@ pub(super) fn undo(
     rng: &mut Rng,
 ) {
     for _ in (0..TRIES).take_while(|_| !context.is_given_up()) {
-        let mut call =
-            context.plan(kind, Some(if kind == Kind::Release { "release" } else { "resume" }), keys, rng);
+        let mut call = context.plan(
+            kind,
+            Some(if kind == Kind::Release { "release" } else { "resume" }),
+            keys,
+            rng,
+        );
         call.outer = acquired.map(|(number, _)| number);
         call.options.extend(acquired.map(|(_, token)| format!("--token={token}")));
         call.execute(context, &Launch::default(), rng);
@@ -122,7 +144,8 @@ pub(super) fn undo(
     }
 }
 
-/// Stops the job of a random lock. It rests for the last seconds of a round, because a stop would end a deadlock.
+/// Stops the job of a random lock. It rests for the last seconds of a round, because a stop would
+/// end a deadlock.
 pub(super) fn stop(context: &Context, rng: &mut Rng) {
     if context.rest(100..700, rng) && context.end.left() > millis(2500) {
         stop_job(context, rng.one_of(&KEYS), rng);

@@ -15,7 +15,8 @@ use crate::support::rng::Rng;
 /// The `--ttl` of `acquire`, in leases.
 const LEASES: u32 = 3;
 
-/// Holds one lock or slot over some steps. Some jobs die before their release, and some run a step after it.
+/// Holds one lock or slot over some steps. Some jobs die before their release, and some run a step
+/// after it.
 pub(super) fn run_job(context: &Context, rng: &mut Rng) {
     if !context.rest(100..900, rng) {
         return;
@@ -49,13 +50,15 @@ pub(super) fn run_job(context: &Context, rng: &mut Rng) {
     context.record(call);
 }
 
-/// Notes until when the lock was held for certain: during its first lease, and until a step that has run under it.
+/// Notes until when the lock was held for certain: during its first lease, and until a step that
+/// has run under it.
 fn run_steps(context: &Context, acquire: &mut Call, token: &str, rng: &mut Rng) {
     let end_of_first_lease = expiry(token) - (LEASES - 1) * acquire.ttl - EXPIRY_MARGIN;
     let mut confirmed = acquire.from;
     for _ in 0..rng.number(1..3) {
         // In a long gap, only the background process keeps the lock.
-        let is_long = context.mix.has_outages() && context.end.left() > Duration::ZERO && rng.chance(12);
+        let is_long =
+            context.mix.has_outages() && context.end.left() > Duration::ZERO && rng.chance(12);
         thread::sleep(millis(if is_long { LONGEST_TTL + 200 } else { rng.number(0..100) }));
         let began = Moment::now();
         if run_step(context, acquire, token, rng) {

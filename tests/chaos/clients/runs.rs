@@ -1,4 +1,5 @@
-//! Clients that run jobs: writers, readers, runs with slots, and runs that are nested in each other.
+//! Clients that run jobs: writers, readers, runs with slots, and runs that are nested in each
+//! other.
 
 use std::time::Duration;
 
@@ -64,8 +65,8 @@ impl Run {
     }
 }
 
-/// Executes the first of `runs`, whose job starts the second, and so on. `acquired` is the `acquire` under whose token
-/// they run. Returns whether the first run has succeeded.
+/// Executes the first of `runs`, whose job starts the second, and so on. `acquired` is the
+/// `acquire` under whose token they run. Returns whether the first run has succeeded.
 pub(super) fn execute(
     context: &Context,
     mut runs: Vec<Run>,
@@ -82,7 +83,8 @@ pub(super) fn execute(
             orders.extend(["--".into(), current_exe(), JOB.into()]);
         }
         let key = &call.keys[0];
-        let has_fencing_token = call.kind != Kind::Reader && outer.is_none_or(|outer| !outer.has_key(key));
+        let has_fencing_token =
+            call.kind != Kind::Reader && outer.is_none_or(|outer| !outer.has_key(key));
         let counter = if has_fencing_token { key } else { NO_COUNTER };
         orders.extend([call.number.to_string(), work.as_millis().to_string(), counter.into()]);
         outer = Some(call.clone());
@@ -106,7 +108,8 @@ pub(super) fn compete(context: &Context, rng: &mut Rng) {
     };
     let mut run = Run::plan(context, kind, KEYS[0], rng);
     if context.mix == Mix::Queue {
-        // A run at the end of a short wait takes a free lock out of turn, and would hide a wait queue that is stuck.
+        // A run at the end of a short wait takes a free lock out of turn, and would hide a wait
+        // queue that is stuck.
         run.call.options.push("--wait=12s".into());
     } else {
         run = run.limit_wait(95, rng).sometimes_long(rng);
@@ -120,7 +123,10 @@ pub(super) fn compete(context: &Context, rng: &mut Rng) {
 /// Runs a job that outlives its lease, and then writes to its counter.
 pub(super) fn write_late(context: &Context, rng: &mut Rng) {
     if context.rest(500..4000, rng) {
-        let run = Run { work: 3 * LATE_WRITERS_TTL, ..Run::plan(context, Kind::LateWriter, KEYS[0], rng) };
+        let run = Run {
+            work: 3 * LATE_WRITERS_TTL,
+            ..Run::plan(context, Kind::LateWriter, KEYS[0], rng)
+        };
         execute(context, vec![run], None, rng);
     }
 }
@@ -136,14 +142,16 @@ pub(super) fn nest(context: &Context, rng: &mut Rng) {
 /// Runs a job in a slot, which may start further runs of the same lock.
 pub(super) fn use_slot(context: &Context, rng: &mut Rng) {
     let mut run = plan_any(context, POOL, None, rng).limit_wait(50, rng).sometimes_long(rng);
-    // The slots must often be full. A job in a slot that is seldom used must last until a pause could overlook it.
+    // The slots must often be full. A job in a slot that is seldom used must last until a pause
+    // could overlook it.
     let is_rare = matches!(run.call.kind, Kind::Slots(4..));
     run.work += millis(if is_rare { rng.number(200..700) } else { rng.number(0..150) });
     execute(context, with_nested(context, run, 20, rng), None, rng);
     context.rest(0..100, rng);
 }
 
-/// Adds up to two nested runs, each with a chance of `percent`. Each has the lock of its outer run or a later one.
+/// Adds up to two nested runs, each with a chance of `percent`. Each has the lock of its outer run
+/// or a later one.
 pub(super) fn with_nested(context: &Context, run: Run, percent: u64, rng: &mut Rng) -> Vec<Run> {
     let mut runs = vec![run];
     while runs.len() < 3 && rng.chance(percent) {
@@ -159,7 +167,8 @@ pub(super) fn with_nested(context: &Context, run: Run, percent: u64, rng: &mut R
 
 /// Plans a run of a kind that suits `key` and the outer run.
 pub(super) fn plan_any(context: &Context, key: &str, outer: Option<&Call>, rng: &mut Rng) -> Run {
-    let is_inside_reader = outer.is_some_and(|outer| outer.kind == Kind::Reader && outer.has_key(key));
+    let is_inside_reader =
+        outer.is_some_and(|outer| outer.kind == Kind::Reader && outer.has_key(key));
     let kind = match (key, rng.number(0..100)) {
         (POOL, 0..60) => Kind::Slots(2),
         (POOL, 60..75) => Kind::Slots(3),

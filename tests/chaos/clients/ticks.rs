@@ -1,5 +1,5 @@
-//! A client that plays the cron daemons of three hosts. Each tick has a lock of its own, because the shortest crontab
-//! period is longer than a round.
+//! A client that plays the cron daemons of three hosts. Each tick has a lock of its own, because
+//! the shortest crontab period is longer than a round.
 
 use std::sync::atomic::Ordering;
 use std::thread;

@@ -38,7 +38,8 @@ pub(super) fn start() -> Vec<Server> {
             server.redis.send(&["CONFIG", "SET", "cluster-node-timeout", timeout]);
         }
     };
-    // On a busy machine, the short timeout could cause a failover while the cluster is being joined.
+    // On a busy machine, the short timeout could cause a failover while the cluster is being
+    // joined.
     set_timeout(&servers, "4000");
     let servers = Cluster::join(servers, &addresses).servers;
     set_timeout(&servers, FAILOVER_TIMEOUT);
@@ -65,7 +66,8 @@ fn members(server: &Server) -> BTreeSet<Member> {
         .collect()
 }
 
-/// Whether all servers have the same view, in which no server has failed and no hash slot is being moved.
+/// Whether all servers have the same view, in which no server has failed and no hash slot is being
+/// moved.
 pub(super) fn is_settled(servers: &[Server]) -> bool {
     let view = members(&servers[0]);
     let is_up = |server: &Server| {
@@ -92,17 +94,26 @@ pub(super) fn master_port(witness: &Server, key: &str) -> Option<u16> {
         .map(|member| member.port)
 }
 
-/// Moves the hash slot of `key` from server `from` to another master. The keys move one at a time within about `length`,
-/// so that clients meet a lock whose keys are on two servers.
-pub(super) fn move_hash_slot(servers: &[Server], key: &str, from: usize, length: Duration, rng: &mut Rng) {
+/// Moves the hash slot of `key` from server `from` to another master. The keys move one at a time
+/// within about `length`, so that clients meet a lock whose keys are on two servers.
+pub(super) fn move_hash_slot(
+    servers: &[Server],
+    key: &str,
+    from: usize,
+    length: Duration,
+    rng: &mut Rng,
+) {
     let (source, view) = (&servers[from], members(&servers[from]));
-    let master =
-        |server: &Server| view.iter().find(|member| member.port == server.port() && member.flags == "master");
+    let master = |server: &Server| {
+        view.iter().find(|member| member.port == server.port() && member.flags == "master")
+    };
     let others = servers.iter().filter(|server| server.port() != source.port());
     let mut others: Vec<_> = others.filter_map(|server| Some((server, master(server)?))).collect();
     rng.shuffle(&mut others);
     let hash_slot = source.redis.try_query::<u16>(&["CLUSTER", "KEYSLOT", key]);
-    let (Some(old), Some(&(target, new)), Ok(hash_slot)) = (master(source), others.first(), hash_slot) else {
+    let (Some(old), Some(&(target, new)), Ok(hash_slot)) =
+        (master(source), others.first(), hash_slot)
+    else {
         return;
     };
     let hash_slot = hash_slot.to_string();
@@ -110,11 +121,15 @@ pub(super) fn move_hash_slot(servers: &[Server], key: &str, from: usize, length:
     set(target, "IMPORTING", &old.id);
     set(source, "MIGRATING", &new.id);
     let is_empty = happens(|| {
-        let keys = source.redis.try_query::<Vec<String>>(&["CLUSTER", "GETKEYSINSLOT", &hash_slot, "100"]);
+        let keys =
+            source.redis.try_query::<Vec<String>>(&["CLUSTER", "GETKEYSINSLOT", &hash_slot, "100"]);
         let Ok(mut keys) = keys else { return false };
         rng.shuffle(&mut keys);
         for key in &keys {
-            send(source, &["MIGRATE", "127.0.0.1", &new.port.to_string(), key, "0", "10000", "REPLACE"]);
+            send(
+                source,
+                &["MIGRATE", "127.0.0.1", &new.port.to_string(), key, "0", "10000", "REPLACE"],
+            );
             thread::sleep(length / 8);
         }
         keys.is_empty()

@@ -80,7 +80,9 @@ pub(crate) enum Effect {
 impl OfNode {
     pub(super) const fn effect(self) -> Effect {
         match self {
-            Self::Freeze | Self::Network(Mode::BlackHole | Mode::Overtake(_)) => Effect::DelaysRequests,
+            Self::Freeze | Self::Network(Mode::BlackHole | Mode::Overtake(_)) => {
+                Effect::DelaysRequests
+            }
             Self::Crash | Self::Network(_) => Effect::Unavailable,
             Self::DataLoss => Effect::LosesData,
             Self::QueueLoss => Effect::LosesQueues,
@@ -117,11 +119,12 @@ pub(super) const OF_NODES: [Fault<OfNode>; 14] = [
     network("overtaking", Mode::Overtake(Duration::from_millis(400)), 2500),
 ];
 
-/// This fault breaks the rules for servers, so it occurs only on request: a node returns without its data while a holder
-/// still relies on its lease.
+/// This fault breaks the rules for servers, so it occurs only on request: a node returns without
+/// its data while a holder still relies on its lease.
 pub(super) const FORGETFUL: Fault<OfNode> = fault("forgetful", OfNode::DataLoss, 0, 50);
 
-/// The faults that end with another master. Their duration comes on top of the time that the failover takes.
+/// The faults that end with another master. Their duration comes on top of the time that the
+/// failover takes.
 pub(super) const FAILOVERS: [Fault<OfGroup>; 4] = [
     fault("master-crash", OfGroup::MasterCrash, 0, 500),
     fault("master-freeze", OfGroup::MasterFreeze, 0, 500),

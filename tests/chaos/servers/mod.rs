@@ -70,7 +70,9 @@ impl Addresses {
     /// The environment variables of one call.
     pub(crate) fn variables(&self, rng: &mut Rng) -> Vec<(&'static str, String)> {
         let urls: Vec<String> = match self {
-            Self::Nodes(nodes) => nodes.iter().map(|urls| rng.one_of(&urls.each_ref()).clone()).collect(),
+            Self::Nodes(nodes) => {
+                nodes.iter().map(|urls| rng.one_of(&urls.each_ref()).clone()).collect()
+            }
             Self::Sentinels(urls) | Self::Cluster(urls) => {
                 let mut urls = urls.clone();
                 rng.shuffle(&mut urls);
@@ -78,7 +80,8 @@ impl Addresses {
                 urls
             }
         };
-        let master = matches!(self, Self::Sentinels(_)).then(|| ("REDLOCK_RUN_SENTINEL", MASTER.into()));
+        let master =
+            matches!(self, Self::Sentinels(_)).then(|| ("REDLOCK_RUN_SENTINEL", MASTER.into()));
         [("REDLOCK_RUN_URL", urls.join(" "))].into_iter().chain(master).collect()
     }
 }
@@ -104,7 +107,8 @@ impl Servers {
         if let Self::Nodes(nodes) = self { nodes } else { &[] }
     }
 
-    /// Injects faults until `end`, and heals them. `wanted` is the name of the only fault to inject.
+    /// Injects faults until `end`, and heals them. `wanted` is the name of the only fault to
+    /// inject.
     pub(crate) fn fail_until(
         &mut self,
         end: Moment,
@@ -123,12 +127,19 @@ impl Servers {
     pub(crate) fn describe_locks(&self) -> String {
         let keys: Vec<String> = match self {
             Self::Nodes(nodes) => nodes.iter().map(|node| node.server.redis.keys()).collect(),
-            Self::Replicated(group) => group.servers.iter().map(|server| server.redis.keys()).collect(),
+            Self::Replicated(group) => {
+                group.servers.iter().map(|server| server.redis.keys()).collect()
+            }
         };
-        let lines =
-            keys.iter().enumerate().flat_map(|(number, keys)| keys.lines().map(move |line| (number, line)));
+        let lines = keys
+            .iter()
+            .enumerate()
+            .flat_map(|(number, keys)| keys.lines().map(move |line| (number, line)));
         let locks = lines.filter(|(_, line)| line.contains("token") || line.contains(":intent"));
-        locks.map(|(number, line)| format!("\n    server {number}:{line}")).collect::<Vec<_>>().concat()
+        locks
+            .map(|(number, line)| format!("\n    server {number}:{line}"))
+            .collect::<Vec<_>>()
+            .concat()
     }
 
     /// Whether all servers agree on the masters, and all replicas follow theirs.

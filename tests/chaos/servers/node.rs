@@ -38,14 +38,15 @@ impl Node {
         node
     }
 
-    /// The node's URLs. The last one bypasses the proxies, so that the server notices directly when a client disconnects.
+    /// The node's URLs. The last one bypasses the proxies, so that the server notices directly when
+    /// a client disconnects.
     pub(super) fn urls(&self) -> [String; 3] {
         let [tcp, unix] = &self.proxies;
         [tcp.url().into(), unix.url().into(), self.server.url()]
     }
 
-    /// Sets the fencing counters as a clock would that is `ahead`. The servers really share one clock, which would put
-    /// nearly all fencing tokens in order whichever node computed them.
+    /// Sets the fencing counters as a clock would that is `ahead`. The servers really share one
+    /// clock, which would put nearly all fencing tokens in order whichever node computed them.
     fn simulate_clock(&self, ahead: Duration) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock") + ahead;
         for key in KEYS {
@@ -76,7 +77,8 @@ impl Node {
         self.outage = Some((fault.kind, Outage { name, server: self.number, effect, from, until }));
     }
 
-    /// Ends the current fault and returns it. After data loss, first waits until the node may return.
+    /// Ends the current fault and returns it. After data loss, first waits until the node may
+    /// return.
     fn heal(&mut self) -> Option<Outage> {
         let (kind, outage) = self.outage.take()?;
         match kind {
@@ -93,17 +95,20 @@ impl Node {
         Some(Outage { until: Moment::now(), ..outage })
     }
 
-    /// Leaves the stopped server nothing but the fencing counters of the fastest clock. Fencing tokens survive data loss
-    /// only because they follow the clock, so a node with a slow clock could issue a smaller one. Redis reads an
-    /// append-only file in the format of release 6 if it has no directory of such files.
+    /// Leaves the stopped server nothing but the fencing counters of the fastest clock. Fencing
+    /// tokens survive data loss only because they follow the clock, so a node with a slow clock
+    /// could issue a smaller one. Redis reads an append-only file in the format of release 6 if it
+    /// has no directory of such files.
     fn replace_data(&self) {
         let _ = fs::remove_dir_all(self.server.dir().join("appendonlydir"));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock") + SKEW * 5;
         let set = |key| {
-            let words = ["SET", &format!("{key}:fence"), &now.as_micros().to_string(), "EX", "86400"];
+            let words =
+                ["SET", &format!("{key}:fence"), &now.as_micros().to_string(), "EX", "86400"];
             redis::Cmd::new().arg(&words).get_packed_command()
         };
-        fs::write(self.server.dir().join("appendonly.aof"), KEYS.map(set).concat()).expect("a file");
+        fs::write(self.server.dir().join("appendonly.aof"), KEYS.map(set).concat())
+            .expect("a file");
     }
 }
 
@@ -125,8 +130,9 @@ pub(super) fn inject_until(
     let is_always_on = nodes.len() == 1 && faults.iter().all(|fault| fault.name == faults[0].name);
     let (mut outages, mut next) = (Vec::new(), Moment::now());
     while !end.left().is_zero() && !shutdown_requested() {
-        let due =
-            nodes.iter_mut().filter(|node| planned_end(node).is_some_and(|until| until.left().is_zero()));
+        let due = nodes
+            .iter_mut()
+            .filter(|node| planned_end(node).is_some_and(|until| until.left().is_zero()));
         outages.extend(due.filter_map(Node::heal));
         if next.left().is_zero() {
             let fault = rng.one_of(faults);
@@ -148,16 +154,19 @@ fn victim<'a>(
     is_always_on: bool,
     rng: &mut Rng,
 ) -> Option<&'a mut Node> {
-    let may_break_quorum = is_always_on || kind == OfNode::QueueLoss || rng.chance(BREAK_QUORUM_PERCENT);
+    let may_break_quorum =
+        is_always_on || kind == OfNode::QueueLoss || rng.chance(BREAK_QUORUM_PERCENT);
     let most = if may_break_quorum { nodes.len() } else { (nodes.len() - 1) / 2 };
-    let active: Vec<OfNode> = nodes.iter().filter_map(|node| node.outage).map(|(kind, _)| kind).collect();
+    let active: Vec<OfNode> =
+        nodes.iter().filter_map(|node| node.outage).map(|(kind, _)| kind).collect();
     // While one node loses its data, all others must stay healthy to preserve the fencing tokens.
     let could_lose_tokens =
         active.contains(&OfNode::DataLoss) || kind == OfNode::DataLoss && !active.is_empty();
     if active.len() >= most || could_lose_tokens {
         return None;
     }
-    let mut healthy: Vec<&mut Node> = nodes.iter_mut().filter(|node| node.outage.is_none()).collect();
+    let mut healthy: Vec<&mut Node> =
+        nodes.iter_mut().filter(|node| node.outage.is_none()).collect();
     rng.shuffle(&mut healthy);
     healthy.pop()
 }

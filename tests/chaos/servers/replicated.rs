@@ -1,7 +1,8 @@
 //! Masters with replicas, under Sentinel or in a cluster, and the schedule of their faults.
 //!
-//! There is one fault at a time, and the next one comes only when all replicas have caught up. Otherwise a replica with
-//! old data could be promoted, which docs/high-availability.md lists as a way to lose a lock.
+//! There is one fault at a time, and the next one comes only when all replicas have caught up.
+//! Otherwise a replica with old data could be promoted, which docs/high-availability.md lists as a
+//! way to lose a lock.
 //!
 //! An overloaded machine causes failovers of its own. So no request in this module must succeed.
 
@@ -19,7 +20,8 @@ use crate::support::rng::Rng;
 /// After how long a silent server counts as dead, in milliseconds.
 pub(super) const FAILOVER_TIMEOUT: &str = "1000";
 
-/// The options of every server. A replica's first acknowledgement and a full sync must not wait for other replicas.
+/// The options of every server. A replica's first acknowledgement and a full sync must not wait for
+/// other replicas.
 pub(super) const OPTIONS: [&str; 6] =
     ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"];
 
@@ -27,7 +29,8 @@ pub(super) const OPTIONS: [&str; 6] =
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// What Redis and Valkey log when Sentinel promotes them, and when they take over in a cluster.
-const PROMOTED: [&str; 3] = ["MASTER MODE enabled", "PRIMARY MODE enabled", "Failover election won"];
+const PROMOTED: [&str; 3] =
+    ["MASTER MODE enabled", "PRIMARY MODE enabled", "Failover election won"];
 
 pub(crate) struct Replicated {
     pub(super) servers: Vec<Server>,
@@ -49,7 +52,8 @@ pub(super) fn faults(topology: Topology, wanted: Option<&str>) -> [Vec<Fault<OfG
 
 impl Replicated {
     pub(super) fn with_sentinels(replicas: usize) -> Self {
-        let servers: Vec<Server> = (0..=replicas).map(|_| Server::start_on_port(&OPTIONS)).collect();
+        let servers: Vec<Server> =
+            (0..=replicas).map(|_| Server::start_on_port(&OPTIONS)).collect();
         let sentinels = Sentinels::start(&servers);
         Self::new(servers, Some(sentinels))
     }
@@ -85,7 +89,10 @@ impl Replicated {
     }
 
     pub(super) fn failovers(&self) -> (usize, usize) {
-        (self.earlier_promotions + self.servers.iter().map(promotions).sum::<usize>(), self.planned_failovers)
+        (
+            self.earlier_promotions + self.servers.iter().map(promotions).sum::<usize>(),
+            self.planned_failovers,
+        )
     }
 
     /// Injects faults into the servers of `keys` until `end`. Returns what has happened.
@@ -96,7 +103,8 @@ impl Replicated {
         wanted: Option<&str>,
         rng: &mut Rng,
     ) -> Vec<Outage> {
-        let topology = if self.sentinels.is_some() { Topology::Sentinel } else { Topology::Cluster };
+        let topology =
+            if self.sentinels.is_some() { Topology::Sentinel } else { Topology::Cluster };
         let (faults, mut outages) = (faults(topology, wanted), Vec::new());
         for faults in faults.iter().filter(|faults| !faults.is_empty()).cycle() {
             thread::sleep(Duration::from_millis(rng.number(500..2000)).min(end.left()));
@@ -113,7 +121,13 @@ impl Replicated {
                 } else {
                     Effect::Unavailable
                 };
-                outages.push(Outage { name: fault.name, server, effect, from, until: Moment::now() });
+                outages.push(Outage {
+                    name: fault.name,
+                    server,
+                    effect,
+                    from,
+                    until: Moment::now(),
+                });
             }
         }
         outages
@@ -123,7 +137,8 @@ impl Replicated {
     fn inject(&mut self, fault: Fault<OfGroup>, key: &str, rng: &mut Rng) -> Option<usize> {
         let (master, length) = (self.master_of(key, &self.servers[0])?, fault.length(rng));
         let follows = format!("master_port:{}\r", self.servers[master].port());
-        let replica = self.servers.iter().position(|server| replication(server).contains(&follows))?;
+        let replica =
+            self.servers.iter().position(|server| replication(server).contains(&follows))?;
         let is_of_replica = matches!(fault.kind, OfGroup::ReplicaCrash | OfGroup::ReplicaFreeze);
         let victim = if is_of_replica { replica } else { master };
         match fault.kind {
@@ -143,7 +158,9 @@ impl Replicated {
         }
         if !is_of_replica {
             self.planned_failovers += 1;
-            happens(|| self.master_of(key, &self.servers[replica]).is_some_and(|new| new != master));
+            happens(|| {
+                self.master_of(key, &self.servers[replica]).is_some_and(|new| new != master)
+            });
         }
         thread::sleep(length);
         self.heal(fault.kind, victim);
@@ -158,7 +175,8 @@ impl Replicated {
                 server.start_again();
             }
             OfGroup::MasterFreeze | OfGroup::ReplicaFreeze => server.resume(),
-            // `SYNC` stays denied, because a replica that falls back to it never acknowledges a write.
+            // `SYNC` stays denied, because a replica that falls back to it never acknowledges a
+            // write.
             OfGroup::Split => send(server, &["ACL", "SETUSER", "default", "+psync"]),
             OfGroup::Failover | OfGroup::Resharding => {}
         }
@@ -167,7 +185,8 @@ impl Replicated {
         }
     }
 
-    /// The number of the master that has `key`, according to all Sentinels, or in a cluster according to `witness`.
+    /// The number of the master that has `key`, according to all Sentinels, or in a cluster
+    /// according to `witness`.
     fn master_of(&self, key: &str, witness: &Server) -> Option<usize> {
         let port = match &self.sentinels {
             Some(sentinels) => sentinels.master_port(),

@@ -19,7 +19,9 @@ impl Sentinels {
     /// Makes the first of `servers` the master of the others, and starts the Sentinels.
     pub(super) fn start(servers: &[Server]) -> Self {
         let port = servers[0].port().to_string();
-        servers[1..].iter().for_each(|replica| replica.redis.send(&["REPLICAOF", "127.0.0.1", &port]));
+        servers[1..]
+            .iter()
+            .for_each(|replica| replica.redis.send(&["REPLICAOF", "127.0.0.1", &port]));
         // A Sentinel that has missed a replica looks again only after ten seconds.
         let info = || servers[0].redis.query::<String>(&["INFO", "replication"]);
         happens(|| info().matches("state=online").count() == servers.len() - 1);
@@ -28,7 +30,8 @@ impl Sentinels {
             "bind 127.0.0.1\nsentinel monitor {MASTER} 127.0.0.1 {port} 2\n\
              sentinel down-after-milliseconds {MASTER} {FAILOVER_TIMEOUT}\nsentinel failover-timeout {MASTER} 2000\n"
         );
-        let start = |port| (Sentinel::start(dir.path(), ("127.0.0.1", port), &settings, None), port);
+        let start =
+            |port| (Sentinel::start(dir.path(), ("127.0.0.1", port), &settings, None), port);
         Self { all: (0..3).map(|_| start(free_port())).collect(), _dir: dir }
     }
 
@@ -50,9 +53,11 @@ impl Sentinels {
     /// Whether the Sentinels know each other, agree on the master, and reach all replicas.
     pub(super) fn are_settled(&self, servers: &[Server]) -> bool {
         let reaches_replicas = |sentinel: &Sentinel| {
-            let replicas =
-                sentinel.redis.try_query::<Vec<HashMap<String, String>>>(&["SENTINEL", "REPLICAS", MASTER]);
-            replicas.is_ok_and(|replicas| replicas.iter().all(|replica| replica["flags"] == "slave"))
+            let replicas = sentinel
+                .redis
+                .try_query::<Vec<HashMap<String, String>>>(&["SENTINEL", "REPLICAS", MASTER]);
+            replicas
+                .is_ok_and(|replicas| replicas.iter().all(|replica| replica["flags"] == "slave"))
         };
         let is_ready = |(sentinel, _): &(Sentinel, u16)| {
             sentinel.knows(servers.len() - 1, 3) && reaches_replicas(sentinel)
@@ -61,10 +66,13 @@ impl Sentinels {
     }
 
     pub(super) fn fail_over(&self) {
-        happens(|| self.all[0].0.redis.try_query::<String>(&["SENTINEL", "FAILOVER", MASTER]).is_ok());
+        happens(|| {
+            self.all[0].0.redis.try_query::<String>(&["SENTINEL", "FAILOVER", MASTER]).is_ok()
+        });
     }
 
-    /// Lets a server that has returned follow the master. The Sentinels would do that too, but only after many seconds.
+    /// Lets a server that has returned follow the master. The Sentinels would do that too, but only
+    /// after many seconds.
     pub(super) fn make_replica(&self, servers: &[Server], number: usize) {
         if let Some(port) = self.master_port().filter(|port| *port != servers[number].port()) {
             send(&servers[number], &["REPLICAOF", "127.0.0.1", &port.to_string()]);

@@ -12,19 +12,27 @@ pub(crate) const CLIENTS: [(&str, IsSuccess); 18] = [
     ("jobs of writers", |round, call| ran(round, call) && call.kind == Kind::Writer),
     ("jobs of readers", |round, call| ran(round, call) && call.kind == Kind::Reader),
     ("jobs with --slots", |round, call| ran(round, call) && matches!(call.kind, Kind::Slots(_))),
-    ("jobs in a further slot", |round, call| round.jobs.get(&call.number).is_some_and(|job| job.slot > 1)),
+    ("jobs in a further slot", |round, call| {
+        round.jobs.get(&call.number).is_some_and(|job| job.slot > 1)
+    }),
     ("jobs nested in a run of the same key", |round, call| {
-        outer_of_job(round, call).is_some_and(|outer| outer.kind != Kind::Acquire && outer.keys == call.keys)
+        outer_of_job(round, call)
+            .is_some_and(|outer| outer.kind != Kind::Acquire && outer.keys == call.keys)
     }),
     ("jobs nested in a run of another key", |round, call| {
-        outer_of_job(round, call).is_some_and(|outer| outer.kind != Kind::Acquire && outer.keys != call.keys)
+        outer_of_job(round, call)
+            .is_some_and(|outer| outer.kind != Kind::Acquire && outer.keys != call.keys)
     }),
     ("jobs under the token of acquire", |round, call| {
         outer_of_job(round, call).is_some_and(|outer| outer.kind == Kind::Acquire)
     }),
-    ("jobs that outlive their lease", |round, call| ran(round, call) && call.kind == Kind::LateWriter),
+    ("jobs that outlive their lease", |round, call| {
+        ran(round, call) && call.kind == Kind::LateWriter
+    }),
     ("jobs of a tick", |round, call| ran(round, call) && call.kind == Kind::Tick),
-    ("hosts that skipped a completed tick", |round, call| !ran(round, call) && succeeded(call, Kind::Tick)),
+    ("hosts that skipped a completed tick", |round, call| {
+        !ran(round, call) && succeeded(call, Kind::Tick)
+    }),
     ("acquire of several locks", |_, call| succeeded(call, Kind::Acquire) && call.keys.len() > 1),
     ("acquire of any free slot", |_, call| call.has_succeeded() && call.acquires_any_slot()),
     ("acquire --keep-alive", |_, call| call.has_succeeded() && call.keeps_alive()),

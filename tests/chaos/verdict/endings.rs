@@ -1,4 +1,5 @@
-//! The rules of how calls and jobs end: all calls do, a job ends when it is stopped, and not without a cause.
+//! The rules of how calls and jobs end: all calls do, a job ends when it is stopped, and not
+//! without a cause.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::moment::Moment;
 use crate::round::{Finish, LONGEST_STANDSTILL, Round, stalled};
 use crate::servers::Topology;
 
-/// For how long after a failover renewals can fail, because the Sentinels or the cluster have stale news of a replica.
+/// For how long after a failover renewals can fail, because the Sentinels or the cluster have stale
+/// news of a replica.
 const AFTERMATH_OF_FAILOVER: Duration = Duration::from_secs(20);
 
 pub(super) fn judge(verdict: &mut Verdict, round: &Round, holds: &[Hold]) {
@@ -35,7 +37,8 @@ fn nobody_waits_for_ever(verdict: &mut Verdict, round: &Round) {
     let (since, excuse) = match round.finish {
         Finish::Complete => return,
         Finish::Standstill(since, until) => {
-            // On a machine that stalls this much, no attempt may fit into a short timeout or lease. Calm rounds have long ones.
+            // On a machine that stalls this much, no attempt may fit into a short timeout or lease.
+            // Calm rounds have long ones.
             let is_overloaded = stalled(since, until) > until.since(since).as_duration() / 3;
             (
                 since,
@@ -48,8 +51,11 @@ fn nobody_waits_for_ever(verdict: &mut Verdict, round: &Round) {
     let stuck: Vec<&Call> = round.calls.iter().filter(|call| call.end == End::Stuck).collect();
     let name = |call: &&Call| format!("{} ({:?} {})", call.number, call.kind, call.keys.join(" "));
     let names: Vec<String> = stuck.iter().map(name).collect();
-    let rule =
-        if stuck.iter().any(|call| call.kind == Kind::Pause) { "deadlock of pause" } else { "deadlock" };
+    let rule = if stuck.iter().any(|call| call.kind == Kind::Pause) {
+        "deadlock of pause"
+    } else {
+        "deadlock"
+    };
     let details = format!(
         "for {LONGEST_STANDSTILL:?}, none of these calls ended: {}{}",
         names.join(", "),
@@ -62,7 +68,8 @@ fn nobody_waits_for_ever(verdict: &mut Verdict, round: &Round) {
 fn exit_code_is_expected(verdict: &mut Verdict, call: &Call) {
     let End::Exited(status) = call.end else { return };
     let is_expected = match status.code() {
-        // 130 is the job's own exit code after a second TERM, as when `stop` meets a signal from the test.
+        // 130 is the job's own exit code after a second TERM, as when `stop` meets a signal from
+        // the test.
         Some(code) => matches!(code, 0 | 1 | 69 | 75 | 79 | 130),
         None => matches!(status.signal(), Some(SIGKILL | SIGTERM)),
     };
@@ -74,9 +81,11 @@ fn exit_code_is_expected(verdict: &mut Verdict, call: &Call) {
     }
 }
 
-/// `stop` has said that the job has ended, or that there is none. So no job has run during the whole call.
+/// `stop` has said that the job has ended, or that there is none. So no job has run during the
+/// whole call.
 fn job_has_ended(verdict: &mut Verdict, round: &Round, stop: &Call, holds: &[Hold]) {
-    let jobs = holds.iter().filter(|hold| stop.has_key(hold.key) && hold.call.kind != Kind::Acquire);
+    let jobs =
+        holds.iter().filter(|hold| stop.has_key(hold.key) && hold.call.kind != Kind::Acquire);
     for hold in jobs.filter(|hold| hold.first < stop.from && hold.last > stop.until) {
         let excuse = hold.late_kill(stop.until).or_else(|| unplanned_failover(round));
         let details = format!("job {} ran before and after stop {}", hold.call.number, stop.number);
@@ -84,13 +93,16 @@ fn job_has_ended(verdict: &mut Verdict, round: &Round, stop: &Call, holds: &[Hol
     }
 }
 
-/// A job that was cut short must have got a signal from the test, or a stop, or it must have lost its lock in a fault.
+/// A job that was cut short must have got a signal from the test, or a stop, or it must have lost
+/// its lock in a fault.
 fn had_a_cause(verdict: &mut Verdict, round: &Round, call: &Call, job: &Job) {
     let is_stopped = |run: &Call| {
-        let stops = round.calls.iter().filter(|stop| stop.kind == Kind::Stop && stop.has_key(&run.keys[0]));
+        let stops =
+            round.calls.iter().filter(|stop| stop.kind == Kind::Stop && stop.has_key(&run.keys[0]));
         stops.into_iter().any(|stop| stop.overlaps(run.from, run.until))
     };
-    let runs: Vec<&Call> = round.lineage(call).filter(|outer| outer.kind != Kind::Acquire).collect();
+    let runs: Vec<&Call> =
+        round.lineage(call).filter(|outer| outer.kind != Kind::Acquire).collect();
     if !runs.iter().any(|run| run.signal.is_some() || is_stopped(run)) {
         let excuse = runs.iter().find_map(|run| lost_lock(round, run));
         let details = format!("job {} was ended without a cause", call.number);
@@ -101,11 +113,13 @@ fn had_a_cause(verdict: &mut Verdict, round: &Round, call: &Call, job: &Job) {
 /// Why `run` may have lost its lock.
 fn lost_lock(round: &Round, run: &Call) -> Excuse {
     let aftermath = match round.plan.topology {
-        // A node that has returned may keep another run's lock, so that this run gets only a bare majority.
+        // A node that has returned may keep another run's lock, so that this run gets only a bare
+        // majority.
         Topology::Nodes(_) => Duration::from_millis(LONGEST_TTL),
         Topology::Sentinel | Topology::Cluster => AFTERMATH_OF_FAILOVER,
     };
-    if round.plan.mix.has_outages() && outages_during(round, run.from - aftermath, run.until).next().is_some()
+    if round.plan.mix.has_outages()
+        && outages_during(round, run.from - aftermath, run.until).next().is_some()
     {
         Some("a server failed")
     } else if run.until > run.from + run.ttl / 2

@@ -30,10 +30,16 @@ fn slot_is_right(verdict: &mut Verdict, round: &Round, hold: &Hold) {
         _ => 1,
     };
     if !hold.has_joined() && !(1..=slots).contains(&slot) {
-        verdict.object("too many slots", None, span, &format!("job {number} ran in slot {slot} of {slots}"));
+        verdict.object(
+            "too many slots",
+            None,
+            span,
+            &format!("job {number} ran in slot {slot} of {slots}"),
+        );
     }
     if let Some(outer) = round.jobs.get(&hold.owner.number).filter(|outer| outer.slot != slot) {
-        let details = format!("job {number} ran in slot {slot}, inside a job in slot {}", outer.slot);
+        let details =
+            format!("job {number} ran in slot {slot}, inside a job in slot {}", outer.slot);
         verdict.object("slot not joined", unplanned_failover(round), span, &details);
     }
 }
@@ -48,10 +54,15 @@ fn writers_run_alone(verdict: &mut Verdict, round: &Round, holds: &[&Hold]) {
                 continue;
             }
             let excuse = before.late_kill(hold.first).or_else(|| hold.late_kill(hold.first));
-            let (one, other, overlap) =
-                (before.call.number, hold.call.number, before.last.min(hold.last).since(hold.first));
-            let details =
-                format!("calls {one} and {other} both held slot {} of {} for {overlap}", hold.slot, hold.key);
+            let (one, other, overlap) = (
+                before.call.number,
+                hold.call.number,
+                before.last.min(hold.last).since(hold.first),
+            );
+            let details = format!(
+                "calls {one} and {other} both held slot {} of {} for {overlap}",
+                hold.slot, hold.key
+            );
             verdict.object(
                 "overlap",
                 excuse.or_else(|| unplanned_failover(round)),
@@ -64,17 +75,24 @@ fn writers_run_alone(verdict: &mut Verdict, round: &Round, holds: &[&Hold]) {
 
 /// `holds` are those of one slot of one lock.
 fn fencing_tokens_grow(verdict: &mut Verdict, round: &Round, holds: &[&Hold]) {
-    let has_token =
-        |hold: &&&Hold| !hold.has_joined() && !matches!(hold.call.kind, Kind::Reader | Kind::Acquire);
+    let has_token = |hold: &&&Hold| {
+        !hold.has_joined() && !matches!(hold.call.kind, Kind::Reader | Kind::Acquire)
+    };
     let writers: Vec<&Hold> = holds.iter().filter(has_token).copied().collect();
     for pair in writers.windows(2) {
         let [before, hold] = [pair[0], pair[1]];
         let (one, other) = (before.call.number, hold.call.number);
         if round.jobs[&one].fencing >= round.jobs[&other].fencing {
-            // The job with the smaller token may have been so slow to start that its lease was over.
+            // The job with the smaller token may have been so slow to start that its lease was
+            // over.
             let excuse = hold.late_kill(before.first).or_else(|| unplanned_failover(round));
             let details = format!("job {other} has no greater token than job {one}");
-            verdict.object("fencing token out of order", excuse, (before.first, hold.last), &details);
+            verdict.object(
+                "fencing token out of order",
+                excuse,
+                (before.first, hold.last),
+                &details,
+            );
         }
     }
 }
@@ -83,7 +101,11 @@ fn no_update_is_lost(verdict: &mut Verdict, round: &Round) {
     for (name, state) in counter::read_all(round.dir.path()) {
         let count = |number| usize::try_from(number).expect("a small number");
         verdict.count(Section::Checks, "updates of a counter", count(state.updates));
-        verdict.count(Section::Checks, "stale fencing tokens that a counter refused", count(state.refusals));
+        verdict.count(
+            Section::Checks,
+            "stale fencing tokens that a counter refused",
+            count(state.refusals),
+        );
         if state.value != state.updates {
             let details = format!("{name} is {} after {} increments", state.value, state.updates);
             verdict.object("lost update", None, (round.began, Moment::now()), &details);

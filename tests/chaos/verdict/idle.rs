@@ -26,7 +26,8 @@ struct Idle {
     allowed: Duration,
 }
 
-/// Samples the nodes, which must stay healthy, until `done`. Returns the spans in which no majority had the key.
+/// Samples the nodes, which must stay healthy, until `done`. Returns the spans in which no majority
+/// had the key.
 pub(crate) fn watch(nodes: &[Client], done: &AtomicBool) -> Vec<(Moment, Moment)> {
     let (mut spans, mut since) = (Vec::new(), None);
     while !done.load(Ordering::Relaxed) {
@@ -49,8 +50,8 @@ pub(super) fn judge(verdict: &mut Verdict, round: &Round) {
         let length = until.since(from);
         verdict.count(Section::Checks, "times that the lock was free with a waiter", 1);
         if length.as_duration() > allowed {
-            let excuse =
-                (length.as_duration() <= allowed + stalled(from, until)).then_some("the machine stalled");
+            let excuse = (length.as_duration() <= allowed + stalled(from, until))
+                .then_some("the machine stalled");
             verdict.object(
                 "waiter left behind",
                 excuse,
@@ -61,8 +62,8 @@ pub(super) fn judge(verdict: &mut Verdict, round: &Round) {
     }
 }
 
-/// For each span in which the lock was free, the run that waited longest in it. A job that was too short for a sample
-/// ends a span too.
+/// For each span in which the lock was free, the run that waited longest in it. A job that was too
+/// short for a sample ends a span too.
 fn find(round: &Round) -> Vec<Idle> {
     let mut found = Vec::new();
     for &(mut from, end) in &round.free {
@@ -81,8 +82,9 @@ fn find(round: &Round) -> Vec<Idle> {
 fn waited(round: &Round, run: &Call, from: Moment, until: Moment) -> Option<Idle> {
     let served = round.jobs.get(&run.number).map_or(run.until, |job| job.first);
     let (from, until) = (from.max(run.from), until.min(served));
-    let is_stopped =
-        |other: &Call| other.signal == Some(Signal::SIGSTOP) && other.from < until && from < other.until;
+    let is_stopped = |other: &Call| {
+        other.signal == Some(Signal::SIGSTOP) && other.from < until && from < other.until
+    };
     let allowed = if round.calls.iter().any(is_stopped) { BEHIND_STOPPED } else { BEHIND_KILLED };
     (run.signal.is_none() && from < until).then_some(Idle { run: run.number, from, until, allowed })
 }

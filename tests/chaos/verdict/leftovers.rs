@@ -18,7 +18,8 @@ use crate::support::Client;
 /// Once all nodes are healthy, requests in transit arrive within this time.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a run that exits waits for the nodes beyond a majority. docs/high-availability.md admits that a slower one may keep the key.
+/// How long a run that exits waits for the nodes beyond a majority. docs/high-availability.md
+/// admits that a slower one may keep the key.
 const SLOW_NODE: Duration = Duration::from_millis(50);
 
 /// The fields of a lock's value that the verdict needs.
@@ -45,9 +46,11 @@ pub(super) fn judge(verdict: &mut Verdict, round: &Round) {
         for (key, lock) in locks(&node.server.redis) {
             let nodes = round.servers.nodes();
             let is_minority =
-                2 * nodes.iter().filter(|node| node.server.redis.exists(&key)).count() < nodes.len();
+                2 * nodes.iter().filter(|node| node.server.redis.exists(&key)).count()
+                    < nodes.len();
             for (call, since) in holders(round, &lock) {
-                let details = format!("call {} has left {key} on node {number}: {}", call.number, lock.token);
+                let details =
+                    format!("call {} has left {key} on node {number}: {}", call.number, lock.token);
                 let was_slow = is_minority && stalled(since, call.until) > SLOW_NODE;
                 verdict.object(
                     "lock left",
@@ -64,13 +67,16 @@ pub(super) fn judge(verdict: &mut Verdict, round: &Round) {
 /// The locks on a node, with their keys.
 fn locks(node: &Client) -> Vec<(String, LockValue)> {
     let keys: Vec<String> = node.query(&["KEYS", "*"]);
-    let values: Vec<Option<String>> = node.query(&[&["MGET".to_owned(), String::new()][..], &keys].concat());
-    let lock =
-        |(key, value): (String, &Option<String>)| Some((key, serde_json::from_str(value.as_ref()?).ok()?));
+    let values: Vec<Option<String>> =
+        node.query(&[&["MGET".to_owned(), String::new()][..], &keys].concat());
+    let lock = |(key, value): (String, &Option<String>)| {
+        Some((key, serde_json::from_str(value.as_ref()?).ok()?))
+    };
     keys.into_iter().zip(&values[1..]).filter_map(lock).collect()
 }
 
-/// The calls that hold `lock`, and since when. Only the readers that the test has started itself are known by their pid.
+/// The calls that hold `lock`, and since when. Only the readers that the test has started itself
+/// are known by their pid.
 fn holders<'a>(round: &'a Round, lock: &LockValue) -> Vec<(&'a Call, Moment)> {
     let moment = |millis| WallClock::read().moment(millis);
     let writer = lock.note.as_ref().zip(lock.since.as_ref()).map(|(note, since)| {
@@ -79,18 +85,20 @@ fn holders<'a>(round: &'a Round, lock: &LockValue) -> Vec<(&'a Call, Moment)> {
     });
     let readers = lock.token.split(' ').filter_map(Reader::parse);
     let readers = readers.filter(|reader| !moment(reader.expiry.cast_signed()).left().is_zero());
-    let readers =
-        readers.filter_map(|reader| round.calls.iter().rfind(|call| call.pid == Some(reader.holder.pid)));
+    let readers = readers
+        .filter_map(|reader| round.calls.iter().rfind(|call| call.pid == Some(reader.holder.pid)));
     writer.into_iter().chain(readers.map(|call| (call, call.from))).collect()
 }
 
-/// A lock may remain until it expires if a call that had a part in it was killed, or could not reach the node.
+/// A lock may remain until it expires if a call that had a part in it was killed, or could not
+/// reach the node.
 fn excuse(round: &Round, call: &Call, since: Moment, node: usize) -> Excuse {
     let is_inside = |other: &&Call| round.lineage(other).any(|outer| outer.number == call.number);
     let family: Vec<&Call> =
         round.calls.iter().filter(is_inside).filter(|call| call.from < call.until).collect();
     let until = family.iter().map(|call| call.until).fold(call.until, Moment::max);
-    // A nested run whose end is unknown was killed with its outer job. An `acquire` can get TERM just as it has succeeded.
+    // A nested run whose end is unknown was killed with its outer job. An `acquire` can get TERM
+    // just as it has succeeded.
     let was_killed = |call: &&Call| {
         call.signal == Some(Signal::SIGKILL)
             || call.end == End::Unknown

@@ -81,11 +81,20 @@ impl Verdict {
         self.counts.push(((section, what.into()), times));
     }
 
-    /// Records an exception to `rule`. It is a violation unless there is an excuse. `details` says who broke the rule.
-    fn object(&mut self, rule: &str, excuse: Excuse, (from, until): (Moment, Moment), details: &str) {
+    /// Records an exception to `rule`. It is a violation unless there is an excuse. `details` says
+    /// who broke the rule.
+    fn object(
+        &mut self,
+        rule: &str,
+        excuse: Excuse,
+        (from, until): (Moment, Moment),
+        details: &str,
+    ) {
         match excuse {
             Some(excuse) => self.count(Section::Excuses, format!("{rule}: {excuse}"), 1),
-            None => self.violations.push(Violation { what: format!("{rule}: {details}"), from, until }),
+            None => {
+                self.violations.push(Violation { what: format!("{rule}: {details}"), from, until })
+            }
         }
     }
 }
@@ -94,8 +103,8 @@ fn outages_during(round: &Round, from: Moment, until: Moment) -> impl Iterator<I
     round.outages.iter().filter(move |outage| outage.from < until && from < outage.until)
 }
 
-/// An overloaded machine can make a replica count as dead, and then have it promoted with old data. docs/high-availability.md says
-/// that this loses locks. The test's own faults never do that.
+/// An overloaded machine can make a replica count as dead, and then have it promoted with old data.
+/// docs/high-availability.md says that this loses locks. The test's own faults never do that.
 fn unplanned_failover(round: &Round) -> Excuse {
     let (all, planned) = round.servers.failovers();
     (all > planned && stalled(round.began, Moment::now()) > STALL_FOR_FAILOVER)

@@ -16,10 +16,13 @@ const DELIVERED_WITHIN: Duration = Duration::from_millis(500);
 const STALL_FOR_LOST_PLACE: Duration = Duration::from_secs(1);
 
 pub(super) fn judge(verdict: &mut Verdict, round: &Round, holds: &[Hold]) {
-    for pause in round.calls.iter().filter(|call| call.kind == Kind::Pause && call.has_succeeded()) {
+    for pause in round.calls.iter().filter(|call| call.kind == Kind::Pause && call.has_succeeded())
+    {
         // The pause cannot have been complete before the jobs that ran at its start had ended.
-        let awaited = holds.iter().filter(|hold| pause.has_key(hold.key) && hold.first < pause.from);
-        let earliest_start = awaited.map(|hold| hold.last).fold(pause.from, Moment::max).min(pause.until);
+        let awaited =
+            holds.iter().filter(|hold| pause.has_key(hold.key) && hold.first < pause.from);
+        let earliest_start =
+            awaited.map(|hold| hold.last).fold(pause.from, Moment::max).min(pause.until);
         let earliest_end = earliest_expiry(pause) + earliest_start.since(pause.from).as_duration();
         for key in &pause.keys {
             let holds: Vec<&Hold> = holds.iter().filter(|hold| hold.key == key).collect();
@@ -33,7 +36,13 @@ pub(super) fn judge(verdict: &mut Verdict, round: &Round, holds: &[Hold]) {
                 no_job_runs(verdict, round, pause, end, &holds);
             }
             if let Some(since) = pause.waits_since {
-                no_job_starts(verdict, round, pause, (since, lifted(pause.from, pause.until)), &holds);
+                no_job_starts(
+                    verdict,
+                    round,
+                    pause,
+                    (since, lifted(pause.from, pause.until)),
+                    &holds,
+                );
             }
         }
     }
@@ -52,12 +61,17 @@ fn no_job_runs(verdict: &mut Verdict, round: &Round, pause: &Call, end: Moment, 
             hold.call.number, hold.slot, hold.key, pause.number
         );
         let span = (pause.from, hold.last.min(end));
-        verdict.object("job inside a pause", excuse.or_else(|| unplanned_failover(round)), span, &details);
+        verdict.object(
+            "job inside a pause",
+            excuse.or_else(|| unplanned_failover(round)),
+            span,
+            &details,
+        );
     }
 }
 
-/// Only runs inside the jobs that the pause waits for may start. A run that was started earlier may have had its lock
-/// before the pause began to wait.
+/// Only runs inside the jobs that the pause waits for may start. A run that was started earlier may
+/// have had its lock before the pause began to wait.
 fn no_job_starts(
     verdict: &mut Verdict,
     round: &Round,
@@ -68,8 +82,8 @@ fn no_job_starts(
     verdict.count(Section::Checks, "locks of a pause that had to wait", 1);
     for hold in holds.iter().filter(|hold| hold.first < end) {
         let outermost = round.lineage(hold.call).last().unwrap_or(hold.call);
-        // A `resume` can let a job start at another lock of the pause, which then waits for that job too. Without a `resume`,
-        // that job is itself a violation.
+        // A `resume` can let a job start at another lock of the pause, which then waits for that
+        // job too. Without a `resume`, that job is itself a violation.
         let is_awaited = |outer: &Call| {
             outer.number != hold.call.number && outer.keys.iter().any(|key| pause.has_key(key))
         };
@@ -81,18 +95,23 @@ fn no_job_starts(
             );
             continue;
         }
-        // The pause's place is in the wait queue, which only orders: it depends on every node, and on punctual polls.
-        let excuse = if outages_during(round, pause.from - DELIVERED_WITHIN, hold.first).next().is_some() {
-            Some("a server failed")
-        } else if stalled(pause.from, hold.first) > STALL_FOR_LOST_PLACE {
-            Some("the machine stalled")
-        } else if outermost.number != hold.call.number && other_pause_waits(round, pause, hold) {
-            Some("a second pause let a nested run pass")
-        } else {
-            unplanned_failover(round)
-        };
-        let details =
-            format!("call {} took {} while pause {} waited", hold.call.number, hold.key, pause.number);
+        // The pause's place is in the wait queue, which only orders: it depends on every node, and
+        // on punctual polls.
+        let excuse =
+            if outages_during(round, pause.from - DELIVERED_WITHIN, hold.first).next().is_some() {
+                Some("a server failed")
+            } else if stalled(pause.from, hold.first) > STALL_FOR_LOST_PLACE {
+                Some("the machine stalled")
+            } else if outermost.number != hold.call.number && other_pause_waits(round, pause, hold)
+            {
+                Some("a second pause let a nested run pass")
+            } else {
+                unplanned_failover(round)
+            };
+        let details = format!(
+            "call {} took {} while pause {} waited",
+            hold.call.number, hold.key, pause.number
+        );
         verdict.object("pause overtaken", excuse, (pause.from, hold.first), &details);
     }
 }
@@ -101,10 +120,13 @@ fn no_job_starts(
 fn other_pause_waits(round: &Round, pause: &Call, hold: &Hold) -> bool {
     let mut others =
         round.calls.iter().filter(|call| call.kind == Kind::Pause && call.number != pause.number);
-    others.any(|other| other.has_key(hold.key) && other.from < hold.first && other.until > hold.call.from)
+    others.any(|other| {
+        other.has_key(hold.key) && other.from < hold.first && other.until > hold.call.from
+    })
 }
 
-/// An earlier `resume` lifts this pause too, if a fault has held one of its requests back until then.
+/// An earlier `resume` lifts this pause too, if a fault has held one of its requests back until
+/// then.
 fn late_resume(round: &Round, pause: &Call, hold: &Hold) -> Excuse {
     let may_arrive_late = |resume: &Call| {
         outages_during(round, resume.from, resume.until).any(|outage| {

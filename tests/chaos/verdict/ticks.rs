@@ -10,7 +10,8 @@ use crate::moment::Moment;
 use crate::round::Round;
 use crate::servers::Effect;
 
-/// A run tries for two seconds to record its tick. If it exits sooner than this after its job, Redis has confirmed that.
+/// A run tries for two seconds to record its tick. If it exits sooner than this after its job,
+/// Redis has confirmed that.
 const SHORTEST_FAILED_RELEASE: Duration = Duration::from_millis(1500);
 
 pub(super) fn judge(verdict: &mut Verdict, round: &Round) {
@@ -28,7 +29,9 @@ pub(super) fn judge(verdict: &mut Verdict, round: &Round) {
             is_not_repeated(verdict, round, pair[0], pair[1], stop);
         }
         // A stop makes the tick count as done, unless it has found no job.
-        if !jobs.iter().any(|(_, job)| job.is_complete) && stop.is_none_or(|stop| stop.code() == Some(1)) {
+        if !jobs.iter().any(|(_, job)| job.is_complete)
+            && stop.is_none_or(|stop| stop.code() == Some(1))
+        {
             is_not_skipped(verdict, key, &hosts);
         }
     }
@@ -62,7 +65,8 @@ fn unrecorded(round: &Round, host: &Call, job: &Job, at: Moment) -> Excuse {
         Some("its lock was lost")
     } else if host.until > job.last + SHORTEST_FAILED_RELEASE {
         Some("Redis did not confirm the record")
-    } else if outages_during(round, job.first, at).any(|outage| outage.effect == Effect::LosesData) {
+    } else if outages_during(round, job.first, at).any(|outage| outage.effect == Effect::LosesData)
+    {
         Some("a server lost its data")
     } else {
         unplanned_failover(round)

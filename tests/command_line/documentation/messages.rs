@@ -1,4 +1,5 @@
-//! Provokes each error that the troubleshooting page quotes, so that a search for a real message finds the page.
+//! Provokes each error that the troubleshooting page quotes, so that a search for a real message
+//! finds the page.
 
 use super::shape::shape;
 use super::{Reader, blocks, page};
@@ -34,8 +35,11 @@ fn troubleshooting_quotes_real_messages() {
     printed += &reader.run("redlock-run -n -k job backup").any_output().stderr_text();
     let real: Vec<String> = printed.lines().map(shape).collect();
     let blocks = blocks(&page("docs/troubleshooting.md"));
-    let quoted: Vec<&str> =
-        blocks.iter().filter(|(kind, _)| kind == "text").flat_map(|(_, lines)| lines.lines()).collect();
+    let quoted: Vec<&str> = blocks
+        .iter()
+        .filter(|(kind, _)| kind == "text")
+        .flat_map(|(_, lines)| lines.lines())
+        .collect();
     assert!(quoted.len() > 10, "{quoted:?}");
     for message in quoted {
         assert!(real.contains(&shape(message)), "{message}\nis not among\n{printed}");

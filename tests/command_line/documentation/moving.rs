@@ -1,4 +1,5 @@
-//! Moves to another Redis by each procedure of docs/operating-redis.md, under a daemon with a standby and scheduled jobs.
+//! Moves to another Redis by each procedure of docs/operating-redis.md, under a daemon with a
+//! standby and scheduled jobs.
 
 use std::fs;
 use std::time::Duration;
@@ -24,7 +25,8 @@ const NEW: &str = "127.0.0.2";
 /// The TTL of the daemon, which is short so that a test can outlast it.
 const DAEMON_TTL: Duration = Duration::from_secs(12);
 
-/// Logs its start in `NAME.starts`, and runs until the file `NAME.ends` exists. It finds an overlap without Redis.
+/// Logs its start in `NAME.starts`, and runs until the file `NAME.ends` exists. It finds an overlap
+/// without Redis.
 const JOB: &str = r#"#!/bin/sh
 exec 9>"$1.flock"
 flock -n 9 || echo "$1" >>overlaps
@@ -54,10 +56,15 @@ impl Site {
         // Protected mode refuses every loopback address but 127.0.0.1.
         let settings = format!("port {port}\nprotected-mode no\nrepl-diskless-sync-delay 0\n");
         let old = ConfiguredServer::start(&settings);
-        let new = ConfiguredServer::start(&format!("{settings}bind {NEW}\nbind-source-addr {NEW}\n"));
+        let new =
+            ConfiguredServer::start(&format!("{settings}bind {NEW}\nbind-source-addr {NEW}\n"));
         let dir = JobDir::new();
         write_executable(&dir.path().join("job"), JOB, 0o755);
-        write_executable(&dir.path().join("getent"), "#!/bin/sh\necho \"$(cat record) STREAM\"\n", 0o755);
+        write_executable(
+            &dir.path().join("getent"),
+            "#!/bin/sh\necho \"$(cat record) STREAM\"\n",
+            0o755,
+        );
         dir.script("record", OLD);
         for config in HOSTS {
             dir.script(config, &format!("REDLOCK_RUN_URL=redis://{host}:{port}\n"));
@@ -77,7 +84,8 @@ impl Site {
 
     fn start_daemon(&self, host: &str) -> Running {
         let ttl = DAEMON_TTL.as_secs();
-        self.on(host, &format!("exec redlock-run --standby --ttl {ttl} --key beat -- ./job beat")).spawn()
+        self.on(host, &format!("exec redlock-run --standby --ttl {ttl} --key beat -- ./job beat"))
+            .spawn()
     }
 
     fn start_daemons(&mut self) {
@@ -105,7 +113,8 @@ impl Site {
 
     /// The fencing token of each start of `job`.
     fn starts(&self, job: &str) -> Vec<u64> {
-        let log = fs::read_to_string(self.dir.path().join(format!("{job}.starts"))).unwrap_or_default();
+        let log =
+            fs::read_to_string(self.dir.path().join(format!("{job}.starts"))).unwrap_or_default();
         log.lines().map(|token| token.parse().expect("a fencing token")).collect()
     }
 
@@ -160,8 +169,8 @@ impl Site {
         }
     }
 
-    /// Follows `steps` while `nightly` runs and its other host waits. After each step, both hosts start the crontab line once
-    /// more, as late hosts would. Returns all of these runs.
+    /// Follows `steps` while `nightly` runs and its other host waits. After each step, both hosts
+    /// start the crontab line once more, as late hosts would. Returns all of these runs.
     fn follow(&mut self, steps: &[String]) -> Vec<Running> {
         let mut runs = Vec::from(self.cron("nightly"));
         self.wait_for_starts("nightly", 1);
@@ -202,7 +211,8 @@ fn steps(headings: &[&str]) -> Vec<String> {
 
 fn move_to_another_url(steps: &[String], late_code: i32) {
     let Some(mut site) = Site::start(OLD) else { return };
-    // Some of these runs wait at the old URL for ever. They stay alive, to show that they start nothing.
+    // Some of these runs wait at the old URL for ever. They stay alive, to show that they start
+    // nothing.
     let _runs = site.follow(steps);
     site.assert_moved(2, late_code);
 }
@@ -249,7 +259,8 @@ fn a_move_whose_failover_hangs_ends_with_a_master_and_the_job_still_runs() {
     // Their TTL is too short for this outage.
     site.stop_daemons();
     site.old.redis.send(&["SET", "shop:1", "data"]);
-    let mut run = site.on(HOSTS[0], "exec redlock-run --ttl 10m --key nightly -- ./job nightly").spawn();
+    let mut run =
+        site.on(HOSTS[0], "exec redlock-run --ttl 10m --key nightly -- ./job nightly").spawn();
     site.wait_for_starts("nightly", 1);
     let copy = steps(&["Move to another Redis"]);
     for line in &copy {
@@ -258,7 +269,8 @@ fn a_move_whose_failover_hangs_ends_with_a_master_and_the_job_still_runs() {
     site.old.redis.send(&["CONFIG", "SET", "masterauth", "wrong"]);
 
     let aborted = site.hand_over();
-    // The first reply is that to FAILOVER TO. Only a failover that is still in progress can be aborted.
+    // The first reply is that to FAILOVER TO. Only a failover that is still in progress can be
+    // aborted.
     aborted.check(aborted.stdout_text().starts_with("OK\nOK\nThe move has failed."), "an abort");
     aborted.expect_status(1);
     assert!(site.old.reports("role:master") && site.new.reports("role:slave"));
@@ -291,7 +303,8 @@ fn the_new_server_restarts_as_a_master_although_its_config_was_rewritten_during_
     }
 }
 
-/// The manual warns of this. It also shows that the other tests would notice an overlap and a repeated tick.
+/// The manual warns of this. It also shows that the other tests would notice an overlap and a
+/// repeated tick.
 #[test]
 fn only_changing_the_url_gives_two_leaders_and_repeats_a_tick() {
     let Some(mut site) = Site::start(OLD) else { return };

@@ -28,7 +28,8 @@ fn everything_works_with_the_complete_setup() {
     let (text, dir) = (page("docs/tls-and-acl.md"), JobDir::new());
     let user = text.lines().find(|line| line.starts_with("ACL SETUSER jobs ")).expect("the user");
     server.redis.send(&user.split(' ').collect::<Vec<_>>());
-    let (_, config) = blocks(&text).into_iter().find(|(kind, _)| kind == "ini").expect("the config file");
+    let (_, config) =
+        blocks(&text).into_iter().find(|(kind, _)| kind == "ini").expect("the config file");
     let config = config.replace("redis.example.com:6380", url.trim_start_matches("rediss://"));
     dir.script("config", &config.replace("/etc/ssl/redis-ca.pem", &files.file("ca.crt")));
     let run = Run::of("sh", ["-ec", &format!("chmod 640 config{EVERY_SUBCOMMAND}")]);

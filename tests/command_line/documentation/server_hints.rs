@@ -12,8 +12,9 @@ use crate::support::{JobDir, Run, wait_until};
 const OTHER_KEYS: usize = 1000;
 
 fn server_with_other_data(settings: &str) -> Option<ConfiguredServer> {
-    let server =
-        Flavour::Redis6_0.needed_to("change its settings").then(|| ConfiguredServer::start(settings))?;
+    let server = Flavour::Redis6_0
+        .needed_to("change its settings")
+        .then(|| ConfiguredServer::start(settings))?;
     let fill = format!("for i = 1, {OTHER_KEYS} do redis.call('SET', 'shop:' .. i, i) end");
     server.redis.send(&["EVAL", &fill, "0"]);
     // Before Redis 6.2, a server with a config file writes no snapshot by default.
@@ -33,13 +34,17 @@ struct Finding {
 
 fn check(server: &ConfiguredServer, subject: &str) -> Finding {
     let printed = Run::without_url(["check", "--url", &server.url()]).finish().stdout_text();
-    let mut lines = printed.lines().skip_while(|line| line.split_whitespace().nth(1) != Some(subject));
-    let line = lines.next().unwrap_or_else(|| panic!("nothing about {subject}:\n{printed}")).to_owned();
-    let hints = lines.map_while(|line| line.trim_start().strip_prefix("hint: ")).map(Into::into).collect();
+    let mut lines =
+        printed.lines().skip_while(|line| line.split_whitespace().nth(1) != Some(subject));
+    let line =
+        lines.next().unwrap_or_else(|| panic!("nothing about {subject}:\n{printed}")).to_owned();
+    let hints =
+        lines.map_while(|line| line.trim_start().strip_prefix("hint: ")).map(Into::into).collect();
     Finding { line, hints }
 }
 
-/// Does what each clause of the hints says, in their order. Skips the clauses that only explain or warn.
+/// Does what each clause of the hints says, in their order. Skips the clauses that only explain or
+/// warn.
 fn follow(server: &ConfiguredServer, hints: &[String]) {
     for clause in hints.iter().flat_map(|hint| hint.split([',', ';'])) {
         match clause.split_whitespace().collect::<Vec<_>>()[..] {
@@ -101,12 +106,18 @@ fn check_does_not_call_a_server_persistent_while_its_first_file_is_being_written
     let finding = check(&server, "persistence");
     // This ends the process that writes the file.
     server.redis.send(&["CONFIG", "SET", "appendonly", "no"]);
-    assert!(finding.line.starts_with("warn ") && finding.line.contains("not complete"), "{}", finding.line);
+    assert!(
+        finding.line.starts_with("warn ") && finding.line.contains("not complete"),
+        "{}",
+        finding.line
+    );
 }
 
 #[test]
 fn the_memory_hint_warns_the_owner_of_a_cache_and_lasts_beyond_a_restart() {
-    let Some(mut server) = server_with_other_data("maxmemory 100mb\nmaxmemory-policy allkeys-lru\n") else {
+    let Some(mut server) =
+        server_with_other_data("maxmemory 100mb\nmaxmemory-policy allkeys-lru\n")
+    else {
         return;
     };
     let hints = check(&server, "memory").hints;
@@ -120,7 +131,8 @@ fn the_memory_hint_warns_the_owner_of_a_cache_and_lasts_beyond_a_restart() {
 
 #[test]
 fn the_manual_quotes_these_hints() {
-    let Some(server) = server_with_other_data("maxmemory 100mb\nmaxmemory-policy allkeys-lru\n") else {
+    let Some(server) = server_with_other_data("maxmemory 100mb\nmaxmemory-policy allkeys-lru\n")
+    else {
         return;
     };
     let manual = page("docs/operating-redis.md");

@@ -45,5 +45,8 @@ fn is_timestamp(word: &str) -> bool {
 #[test]
 fn only_what_varies_is_hidden() {
     let line = "'a' is held by me@web2 (pid 7, sh) for 2.5s; 1st, exit 3, today 07:11";
-    assert_eq!(shape(line), "'a' is held by USER@HOST (pid PID, sh) for DURATION; 1st, exit 3, today TIME");
+    assert_eq!(
+        shape(line),
+        "'a' is held by USER@HOST (pid PID, sh) for DURATION; 1st, exit 3, today TIME"
+    );
 }

@@ -26,7 +26,11 @@ impl Terminal {
     /// Waits until the last command has finished. It must have printed no more than the page shows.
     fn finish_command(&mut self) {
         if !self.is_at_prompt {
-            assert_eq!(self.bash.next_prompt().trim(), "", "the tutorial does not show this output");
+            assert_eq!(
+                self.bash.next_prompt().trim(),
+                "",
+                "the tutorial does not show this output"
+            );
         }
         self.is_at_prompt = true;
     }
@@ -40,13 +44,17 @@ impl Terminal {
     /// Reads the next line of output, which must be like `shown`.
     fn expect_line(&mut self, shown: &str) -> String {
         let mut line = self.early_line.take().unwrap_or_else(|| self.bash.pty.read_until("\n"));
-        // A thread of its own writes the messages, so the job can overtake the message about its start.
+        // A thread of its own writes the messages, so the job can overtake the message about its
+        // start.
         if shown.starts_with("redlock-run: running ") && !line.starts_with("redlock-run: ") {
             self.early_line = Some(std::mem::replace(&mut line, self.bash.pty.read_until("\n")));
         }
         // Some versions of bash name the command after the signal.
         let is_from_bash = matches!(shown, "Killed" | "Terminated") && line.starts_with(shown);
-        assert!(is_from_bash || shape(&line) == shape(shown), "the tutorial shows\n{shown}\nfor\n{line}");
+        assert!(
+            is_from_bash || shape(&line) == shape(shown),
+            "the tutorial shows\n{shown}\nfor\n{line}"
+        );
         line
     }
 }
@@ -62,18 +70,23 @@ fn the_tutorial_shows_the_real_output() {
     // The last pid that the page has shown, and the real one in its place.
     let mut pids = None;
     let mut compared = 0;
-    for (_, block) in blocks(&page("docs/tutorial.md")).iter().filter(|(kind, _)| kind == "console") {
+    for (_, block) in blocks(&page("docs/tutorial.md")).iter().filter(|(kind, _)| kind == "console")
+    {
         let (label, lines) = block.split_once('\n').expect("a label");
-        let number = label.strip_prefix("# terminal ").and_then(|number| number.parse::<usize>().ok());
+        let number =
+            label.strip_prefix("# terminal ").and_then(|number| number.parse::<usize>().ok());
         let terminal = &mut terminals[number.expect("the number of a terminal") - 1];
         for line in lines.lines() {
             if let Some(pid) = line.strip_prefix("$ kill -9 ") {
                 let (shown, real) = pids.take().expect("a pid in the output before");
                 assert_eq!(shown, pid);
                 terminal.type_command(&format!("kill -9 {real}"));
-                wait_until("the guard has released the lock", SOON, || !server.redis.exists("demo"));
+                wait_until("the guard has released the lock", SOON, || {
+                    !server.redis.exists("demo")
+                });
             } else if let Some(command) = line.strip_prefix("$ ") {
-                // A job's last output comes before its release, and a reader is slower than that release.
+                // A job's last output comes before its release, and a reader is slower than that
+                // release.
                 if command.ends_with("./work.sh") || command.contains("--schedule") {
                     let is_free = || !server.redis.exists("demo") && !server.redis.exists("daily");
                     wait_until("the last run has released its lock", SOON, is_free);

@@ -59,7 +59,8 @@ impl<'a> Scene<'a> {
             match entry.needs {
                 Needs::Tls => scene.with_tls = true,
                 Needs::OneOf(options) if !options.iter().any(|option| scene.has(option)) => {
-                    let first = ENTRIES.iter().find(|entry| entry.option == options[0]).expect("an entry");
+                    let first =
+                        ENTRIES.iter().find(|entry| entry.option == options[0]).expect("an entry");
                     scene = scene.with(first.option, first.value);
                 }
                 _ => {}
@@ -84,7 +85,10 @@ impl<'a> Scene<'a> {
             Outer::Acquire => {
                 format!(
                     "{}:",
-                    self.other(&["acquire", "--ttl", "50s", &self.key]).finish().stdout_text().trim()
+                    self.other(&["acquire", "--ttl", "50s", &self.key])
+                        .finish()
+                        .stdout_text()
+                        .trim()
                 )
             }
         };
@@ -116,7 +120,8 @@ impl<'a> Scene<'a> {
     /// Another tool holds the lock's first `slots` slots.
     pub(super) fn busy(self, slots: u32) -> Self {
         for slot in 1..=slots {
-            let name = if slot == 1 { self.key.clone() } else { format!("{}:slot:{slot}", self.key) };
+            let name =
+                if slot == 1 { self.key.clone() } else { format!("{}:slot:{slot}", self.key) };
             self.redis().send(&["SET", &name, "another tool", "EX", "600"]);
         }
         self
@@ -165,7 +170,8 @@ impl<'a> Scene<'a> {
         self.spawn(script).finish()
     }
 
-    /// Starts the line with a job that runs `prelude` and then waits. `None` if the job does not start.
+    /// Starts the line with a job that runs `prelude` and then waits. `None` if the job does not
+    /// start.
     pub(super) fn holding(&self, prelude: &str) -> Option<Running> {
         let mut run = self.spawn(&format!("{prelude}\nsleep 600 & echo started; wait"));
         let has_started = |run: &Running| run.stdout_so_far().ends_with("started\n");
@@ -183,7 +189,10 @@ impl<'a> Scene<'a> {
 
     /// Whether the line ends as when the lock is busy.
     pub(super) fn gives_up(&self) -> bool {
-        let status = self.line.get("--conflict-exit-code").map_or(75, |code| code.parse().expect("a status"));
+        let status = self
+            .line
+            .get("--conflict-exit-code")
+            .map_or(75, |code| code.parse().expect("a status"));
         self.ending().is_some_and(|end| end.code() == Some(status))
     }
 

@@ -32,11 +32,14 @@ impl Servers {
             fs::write(files.file(name), password).expect("a file");
         }
         let port = free_port().to_string();
-        let (server, tls_url) =
-            files.server("ecdsa", &["--port", &port, "--requirepass", PASSWORD, "--tls-auth-clients", "yes"]);
+        let (server, tls_url) = files.server(
+            "ecdsa",
+            &["--port", &port, "--requirepass", PASSWORD, "--tls-auth-clients", "yes"],
+        );
         let [cert, key, ca] = ["ecdsa.crt", "ecdsa.key", "ca.crt"].map(|name| files.file(name));
-        let tls =
-            format!("tls-replication yes\ntls-cert-file {cert}\ntls-key-file {key}\ntls-ca-cert-file {ca}\n");
+        let tls = format!(
+            "tls-replication yes\ntls-cert-file {cert}\ntls-key-file {key}\ntls-ca-cert-file {ca}\n"
+        );
         let watching = |own: u16, master: &str, tls: &str| {
             let settings = format!(
                 "bind 127.0.0.1\n{tls}sentinel monitor {MASTER} 127.0.0.1 {master} 1\nsentinel auth-pass {MASTER} {PASSWORD}\n"
@@ -45,7 +48,8 @@ impl Servers {
         };
         let (_, tls_port) = tls_url.rsplit_once(':').expect("a port");
         let sentinel_ports = [free_port(), free_port()];
-        let sentinels = [watching(sentinel_ports[0], &port, ""), watching(sentinel_ports[1], tls_port, &tls)];
+        let sentinels =
+            [watching(sentinel_ports[0], &port, ""), watching(sentinel_ports[1], tls_port, &tls)];
         wait_until("the Sentinels answer", SOON, || {
             sentinels.iter().all(|one| one.redis.try_query::<String>(&["PING"]).is_ok())
         });
@@ -55,7 +59,9 @@ impl Servers {
 
     pub(super) fn url(&self, by_sentinel: bool, with_tls: bool) -> String {
         match (by_sentinel, with_tls) {
-            (true, _) => format!("redis://127.0.0.1:{}", self.sentinel_ports[usize::from(with_tls)]),
+            (true, _) => {
+                format!("redis://127.0.0.1:{}", self.sentinel_ports[usize::from(with_tls)])
+            }
             (false, true) => self.tls_url.clone(),
             (false, false) => self.server.url(),
         }
@@ -73,7 +79,8 @@ impl FullPort {
         let listener = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         listener.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a port");
         listener.listen(0).expect("a queue");
-        let address = listener.local_addr().ok().and_then(|own| own.as_socket()).expect("an address");
+        let address =
+            listener.local_addr().ok().and_then(|own| own.as_socket()).expect("an address");
         let connect = || TcpStream::connect_timeout(&address, Duration::from_millis(50)).ok();
         Self { address, _sockets: (listener, std::iter::from_fn(connect).collect()) }
     }

@@ -1,7 +1,8 @@
-//! Only the job's processes are signalled: never the wrapper's siblings, the children it inherited through exec, their
-//! orphans, or a process that reuses one of the job's pids.
+//! Only the job's processes are signalled: never the wrapper's siblings, the children it inherited
+//! through exec, their orphans, or a process that reuses one of the job's pids.
 //!
-//! A *witness* is an unrelated process that blocks all signals, so that a signal sent to it shows as pending.
+//! A *witness* is an unrelated process that blocks all signals, so that a signal sent to it shows
+//! as pending.
 
 use std::fs;
 
@@ -50,13 +51,14 @@ impl Trigger {
     }
 }
 
-/// Runs `script`, which starts the witnesses and a `redlock-run` whose job is `tail`. Asserts that `trigger` ends the
-/// job and that no witness gets a signal.
+/// Runs `script`, which starts the witnesses and a `redlock-run` whose job is `tail`. Asserts that
+/// `trigger` ends the job and that no witness gets a signal.
 fn assert_spares_witnesses(trigger: Trigger, script: &str, witnesses: usize) {
     let server = Server::start();
     let dir = JobDir::new();
     let script = script.replace("BYSTANDER", BYSTANDER);
-    let run = Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
+    let run =
+        Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let _run = run.spawn();
     let job = dir.one("tail");
     let witnesses = dir.all("sleep", witnesses);
@@ -72,7 +74,8 @@ fn end_job_and_check_witnesses(
 ) {
     trigger.fire(server, &dir.one("redlock-run"));
     wait_until(&format!("{trigger:?} ends the job"), SOON, || job.is_dead());
-    // Wrapper and guard could still send a stray signal after the job's death, so wait for them too.
+    // Wrapper and guard could still send a stray signal after the job's death, so wait for them
+    // too.
     wait_until("the run is over", SOON, || {
         let stopped = dir.named("redlock-run").iter().all(|process| process.state() == 'T');
         stopped && dir.named("redlock-guard").iter().all(|_| stopped && trigger.leaves_guard())
@@ -83,7 +86,8 @@ fn end_job_and_check_witnesses(
 #[test]
 fn siblings_of_the_wrapper_are_never_signalled() {
     for trigger in TRIGGERS {
-        let script = "BYSTANDER & redlock-run --ttl 3s --key job tail -f /dev/null & BYSTANDER & wait";
+        let script =
+            "BYSTANDER & redlock-run --ttl 3s --key job tail -f /dev/null & BYSTANDER & wait";
         assert_spares_witnesses(trigger, script, 2);
     }
 }
@@ -91,7 +95,8 @@ fn siblings_of_the_wrapper_are_never_signalled() {
 #[test]
 fn inherited_children_are_never_signalled() {
     for trigger in TRIGGERS {
-        let script = "BYSTANDER & (BYSTANDER &) ; exec redlock-run --ttl 3s --key job tail -f /dev/null";
+        let script =
+            "BYSTANDER & (BYSTANDER &) ; exec redlock-run --ttl 3s --key job tail -f /dev/null";
         assert_spares_witnesses(trigger, script, 2);
     }
 }
@@ -104,8 +109,8 @@ fn without_a_guard_inherited_children_are_never_signalled() {
     }
 }
 
-/// The wrapper is a subreaper, so while the job runs it also adopts the orphans of inherited children. They are not
-/// part of the job.
+/// The wrapper is a subreaper, so while the job runs it also adopts the orphans of inherited
+/// children. They are not part of the job.
 #[test]
 fn orphans_of_inherited_children_are_never_signalled() {
     for trigger in TRIGGERS {
@@ -125,8 +130,8 @@ fn orphans_of_inherited_children_are_never_signalled() {
     }
 }
 
-/// A child of the job exits, a witness reuses its pid, and then the lock is lost. The test runs in its own PID
-/// namespace, where it can choose the next pid.
+/// A child of the job exits, a witness reuses its pid, and then the lock is lost. The test runs in
+/// its own PID namespace, where it can choose the next pid.
 #[test]
 fn a_process_that_reuses_a_pid_of_the_job_is_never_signalled() {
     if !container::possible() {
@@ -157,8 +162,8 @@ fn a_process_that_reuses_a_pid_of_the_job_is_never_signalled() {
     end_job_and_check_witnesses(Trigger::LockLost, &server, &dir, &job, &[witness]);
 }
 
-/// After TERM the leader is dead, but another process of its group still runs. The leader's pid is the group id, so it
-/// must not be reused while the group may still be signalled.
+/// After TERM the leader is dead, but another process of its group still runs. The leader's pid is
+/// the group id, so it must not be reused while the group may still be signalled.
 #[test]
 fn a_dead_leaders_pid_is_not_reused_until_its_group_has_ended() {
     if !container::possible() {

@@ -1,12 +1,13 @@
-//! Stopping and resuming the wrapper, the guard and the job. A job survives any pause that its lease survives. A
-//! stopped guard is resumed at once, a stopped job only when it has to end.
+//! Stopping and resuming the wrapper, the guard and the job. A job survives any pause that its
+//! lease survives. A stopped guard is resumed at once, a stopped job only when it has to end.
 
 use std::time::Duration;
 
 use nix::sys::signal::Signal::{self, SIGCONT, SIGKILL, SIGSTOP};
 
 use super::{
-    PRINTS_BYE_ON_TERM, RENEWAL_INTERVAL, TREE, TREE_SIZE, TTL, assert_no_job_left, start_tree, stop,
+    PRINTS_BYE_ON_TERM, RENEWAL_INTERVAL, TREE, TREE_SIZE, TTL, assert_no_job_left, start_tree,
+    stop,
 };
 use crate::support::hang::{self, Hung};
 use crate::support::job_dir::{BYSTANDER, guard_of, untouched};
@@ -68,8 +69,8 @@ fn start_healthy_job(server: &Server, dir: &JobDir, gate: &Gate) -> (Running, Pr
     (run, job)
 }
 
-/// Stops `paused` for a second, then resumes them. Even if the last renewal was 1.43 s ago, TERM is not due for another
-/// 4.29 − 1.43 = 2.86 s.
+/// Stops `paused` for a second, then resumes them. Even if the last renewal was 1.43 s ago, TERM is
+/// not due for another 4.29 − 1.43 = 2.86 s.
 fn pause(paused: &[Process]) {
     for process in paused {
         process.signal(SIGSTOP);
@@ -86,7 +87,8 @@ fn wait_for_renewals(server: &Server, count: u64) {
     wait_until("the lease is renewed", SOON, || server.redis.calls("pexpire") >= before + count);
 }
 
-/// Asserts that the lock is still renewed, and that the job exits normally without having received TERM.
+/// Asserts that the lock is still renewed, and that the job exits normally without having received
+/// TERM.
 fn assert_undisturbed(server: &Server, mut run: Running, job: &Process, gate: &Gate) {
     wait_for_renewals(server, 2);
     gate.open();
@@ -170,7 +172,8 @@ fn the_job_is_ended_when_all_processes_resume_after_the_lease() {
     assert_no_job_left(&dir);
 }
 
-/// Simulates a suspended machine. On resume the deadline is long past, but no KILL has been sent yet.
+/// Simulates a suspended machine. On resume the deadline is long past, but no KILL has been sent
+/// yet.
 #[test]
 fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
     if !hang::possible() {
@@ -187,7 +190,8 @@ fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
     run.signal(SIGCONT);
     drop(hung);
     let outcome = run.finish();
-    outcome.check(!outcome.stderr_text().contains("does not die"), "no report of an unkillable job");
+    outcome
+        .check(!outcome.stderr_text().contains("does not die"), "no report of an unkillable job");
     outcome.any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead), "{tree:?}");
     assert_no_job_left(&dir);
@@ -213,8 +217,8 @@ fn the_wrapper_kills_the_job_if_the_guard_hangs_at_the_deadline() {
     run.finish().any_output().expect_status(79);
 }
 
-/// A process that the wrapper adopts may be an orphan of an inherited child. So a daemon with an empty environment can
-/// be recognised as the job's only while it is below the guard.
+/// A process that the wrapper adopts may be an orphan of an inherited child. So a daemon with an
+/// empty environment can be recognised as the job's only while it is below the guard.
 #[test]
 fn with_a_hung_guard_the_jobs_daemons_die_and_inherited_children_survive() {
     if !hang::possible() {
@@ -223,11 +227,13 @@ fn with_a_hung_guard_the_jobs_daemons_die_and_inherited_children_survive() {
     let server = Server::start();
     let dir = JobDir::new();
     let line = format!("{BYSTANDER} & exec redlock-run --ttl {TTL} --key {KEY} sh -c \"$0\"");
-    let run = Run::of("sh", ["-c", &line, TREE]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
+    let run =
+        Run::of("sh", ["-c", &line, TREE]).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path());
     let mut run = run.spawn();
     dir.all("sleep", TREE_SIZE + 1);
-    let witness =
-        proc::children(run.pid()).into_iter().find(|child| proc::name(child.pid).as_deref() == Some("sleep"));
+    let witness = proc::children(run.pid())
+        .into_iter()
+        .find(|child| proc::name(child.pid).as_deref() == Some("sleep"));
     let witness = witness.expect("a child of the shell that became the wrapper");
     let hung = Hung::new(&guard_of(&run.wrapper()));
     stop(&run.wrapper());

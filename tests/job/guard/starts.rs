@@ -1,5 +1,5 @@
-//! Failures between acquiring the lock and starting the job: no job starts outside its lease, and no process is left
-//! behind.
+//! Failures between acquiring the lock and starting the job: no job starts outside its lease, and
+//! no process is left behind.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -15,7 +15,8 @@ use crate::support::lease::{assert_dead_before, end_of_lease};
 use crate::support::stalls::until_conclusive;
 use crate::support::wait::{SOON, wait_for};
 use crate::support::{
-    JobDir, Mode, Process, Proxy, Run, Running, Server, in_parallel, proc, tools, trials, wait_until,
+    JobDir, Mode, Process, Proxy, Run, Running, Server, in_parallel, proc, tools, trials,
+    wait_until,
 };
 
 #[test]
@@ -42,10 +43,12 @@ fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
     // Delay the guard's setsid() by five seconds. The job waits for it before exec.
     let delay_setsid = ["-f", "-qq", "-o", "/dev/null", "-e", "inject=setsid:delay_enter=5000000"];
     let program = ["redlock-run", "--url", &server.url(), "--key", KEY, "--", "sleep", "600"];
-    let mut run =
-        Run::of("setsid", [&[strace.to_str().expect("text")][..], &delay_setsid, &program].concat())
-            .in_dir(dir.path())
-            .spawn();
+    let mut run = Run::of(
+        "setsid",
+        [&[strace.to_str().expect("text")][..], &delay_setsid, &program].concat(),
+    )
+    .in_dir(dir.path())
+    .spawn();
     let guard = wait_for("a guard", SOON, || {
         proc::descendants(run.wrapper().pid)
             .into_iter()
@@ -55,7 +58,9 @@ fn the_run_exits_71_if_the_guard_is_killed_before_exec() {
         proc::children(guard.pid).iter().any(|job| job.state() == 'S')
     });
     guard.signal(SIGKILL);
-    run.finish().stderr_contains("before the command could start; nothing was run").expect_status(71);
+    run.finish()
+        .stderr_contains("before the command could start; nothing was run")
+        .expect_status(71);
     assert!(!server.redis.exists(KEY));
     assert!(!server.redis.get("job:last").unwrap_or_default().contains(r#""lost""#));
 }
@@ -144,7 +149,8 @@ fn a_grant_read_after_the_lease_expired_is_discarded_and_the_run_retries() {
     }
 }
 
-/// The wrapper orders the start and is then stopped. The guard hangs, and reads the order after the lease has expired.
+/// The wrapper orders the start and is then stopped. The guard hangs, and reads the order after the
+/// lease has expired.
 #[test]
 fn a_start_order_read_after_the_lease_expired_starts_nothing() {
     if !hang::possible() {
@@ -169,8 +175,8 @@ fn a_start_order_read_after_the_lease_expired_starts_nothing() {
     run.finish().stderr_contains("nothing was run").expect_status(79);
 }
 
-/// TSTP arrives after the job has set up its group and signals, while it searches PATH. That must not block the guard,
-/// which has to notice the stop and end the job when the lease ends.
+/// TSTP arrives after the job has set up its group and signals, while it searches PATH. That must
+/// not block the guard, which has to notice the stop and end the job when the lease ends.
 #[test]
 fn a_job_stopped_before_exec_resumes_with_the_run_or_dies_with_the_lease() {
     if !hang::possible() {
@@ -183,7 +189,8 @@ fn a_job_stopped_before_exec_resumes_with_the_run_or_dies_with_the_lease() {
         let dirs: Vec<String> = (0..3000).map(|number| format!("/nowhere/{number}")).collect();
         let path = format!("{}:/usr/bin:/bin", dirs.join(":"));
         let ttl = if lease_expires { "2s" } else { "30s" };
-        let run = sh(&server, &["-v", "--ttl", ttl], "echo ran").in_dir(dir.path()).env("PATH", path);
+        let run =
+            sh(&server, &["-v", "--ttl", ttl], "echo ran").in_dir(dir.path()).env("PATH", path);
         let mut run = run.in_own_process_group().spawn();
         run.wait_for_stderr("held by");
         let (wrapper, guard) = (run.wrapper(), guard_of(&run.wrapper()));
@@ -208,8 +215,8 @@ fn a_job_stopped_before_exec_resumes_with_the_run_or_dies_with_the_lease() {
     }
 }
 
-/// Stops the wrapper at different times in its first milliseconds, while it starts, acquires the lock and spawns the
-/// job. The test sleeps because these steps offer no condition to wait for.
+/// Stops the wrapper at different times in its first milliseconds, while it starts, acquires the
+/// lock and spawns the job. The test sleeps because these steps offer no condition to wait for.
 #[test]
 fn a_freeze_at_any_moment_starts_no_job_outside_its_lease() {
     until_conclusive(|| {
@@ -225,8 +232,8 @@ fn a_freeze_at_any_moment_starts_no_job_outside_its_lease() {
     });
 }
 
-/// Stops the wrapper `delay` after its grant was passed on to it, until the lease has ended. Returns whether the wrapper
-/// was stopped while it had the lock, and before its job had started.
+/// Stops the wrapper `delay` after its grant was passed on to it, until the lease has ended.
+/// Returns whether the wrapper was stopped while it had the lock, and before its job had started.
 fn freeze_after_the_grant(delay: Duration, options: &[&str]) -> bool {
     let server = Server::start();
     let (proxy, mut run) = start_with_delayed_grant(&server, "1s", options);
@@ -238,7 +245,8 @@ fn freeze_after_the_grant(delay: Duration, options: &[&str]) -> bool {
     wait_until("the lock is free", SOON, || !server.redis.exists(KEY));
     wrapper.signal(SIGCONT);
     let outcome = run.finish();
-    outcome.check(!outcome.stderr_text().contains("pid 0"), "no pid for a job that has not started");
+    outcome
+        .check(!outcome.stderr_text().contains("pid 0"), "no pid for a job that has not started");
     // 0 if the job finished; 79 if the lease expired before or while it ran.
     outcome.check(matches!(outcome.code(), Some(0 | 79)), "0 or 79");
     let Some((token, end)) = granted else { return false };
@@ -284,7 +292,11 @@ fn killing_the_guard_at_any_moment_leaves_no_process_behind() {
         let outcome = run.finish();
         outcome.check(outcome.code() != Some(0), "a failure");
         outcome.check(outcome.stderr_text().contains("guard"), "a message about the guard");
-        assert!(dir.processes().is_empty(), "killed after {number} × 250 µs: {:?}", dir.processes());
+        assert!(
+            dir.processes().is_empty(),
+            "killed after {number} × 250 µs: {:?}",
+            dir.processes()
+        );
         assert!(!server.redis.exists(KEY), "the lock must be released");
     }
 }

@@ -5,7 +5,9 @@ use std::os::unix::process::ExitStatusExt as _;
 use nix::libc;
 use nix::sys::signal::Signal::SIGUSR1;
 
-use super::{SIGNAL_LOGGER, finish_logger, start_logger_without_shell, until_seen, while_wrapper_hangs};
+use super::{
+    SIGNAL_LOGGER, finish_logger, start_logger_without_shell, until_seen, while_wrapper_hangs,
+};
 use crate::support::hang;
 use crate::support::jobs::KEY;
 use crate::support::pty::Pty;
@@ -51,8 +53,9 @@ fn the_job_gets_one_hup_when_a_shell_leads_the_session() {
     wait_until("the lock is released", SOON, || !server.redis.exists(KEY));
 }
 
-/// An interactive shell sends HUP to its jobs before it exits, and then the kernel sends another. So the job gets two,
-/// with or without redlock-run. They usually merge into one, so this shell waits in between.
+/// An interactive shell sends HUP to its jobs before it exits, and then the kernel sends another.
+/// So the job gets two, with or without redlock-run. They usually merge into one, so this shell
+/// waits in between.
 #[test]
 fn a_hup_that_the_shell_forwards_is_not_forwarded_again() {
     if !hang::possible() {
@@ -69,8 +72,8 @@ fn a_hup_that_the_shell_forwards_is_not_forwarded_again() {
     assert_eq!(wrapped, direct);
 }
 
-/// Returns the signals that the job gets on a hang-up, under a shell that forwards HUP and exits later. A USR1
-/// separates the shell's HUP from the kernel's.
+/// Returns the signals that the job gets on a hang-up, under a shell that forwards HUP and exits
+/// later. A USR1 separates the shell's HUP from the kernel's.
 fn shell_hang_up(python: &str, prefix: &str, hang_up: impl FnOnce(&JobDir, &mut Pty)) -> String {
     let server = Server::start();
     let dir = JobDir::new();

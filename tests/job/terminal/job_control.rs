@@ -38,7 +38,8 @@ fn the_time_limit_ends_a_suspended_job_and_frees_its_lock() {
 /// ^Z and `fg`, three times, then ^C.
 fn suspend_and_resume(options: &str) {
     let mut terminal = Terminal::new();
-    let (wrapper, job) = terminal.start_job(&format!("redlock-run {options} --key job sleep 600"), "sleep");
+    let (wrapper, job) =
+        terminal.start_job(&format!("redlock-run {options} --key job sleep 600"), "sleep");
     for _ in 0..3 {
         terminal.bash.pty.write("\x1a");
         let shown = terminal.prompt();
@@ -237,8 +238,8 @@ fn a_job_that_reads_in_the_background_stops_the_run_each_time() {
 #[test]
 fn a_background_job_leaves_the_terminal_to_the_shell() {
     let mut terminal = Terminal::new();
-    let (_, job) =
-        terminal.start_job("redlock-run --key job sh -c 'echo from behind; exec sleep 600' &", "sleep");
+    let (_, job) = terminal
+        .start_job("redlock-run --key job sh -c 'echo from behind; exec sleep 600' &", "sleep");
     // Before the prompt or after it.
     if !terminal.bash.next_prompt().contains("from behind") {
         terminal.bash.pty.read_until("from behind\r\n");
@@ -250,13 +251,15 @@ fn a_background_job_leaves_the_terminal_to_the_shell() {
     assert_eq!(terminal.status(), "143");
 }
 
-/// With `stty tostop`, a background process that writes to the terminal is stopped. The wrapper's own messages must not
-/// stop the run.
+/// With `stty tostop`, a background process that writes to the terminal is stopped. The wrapper's
+/// own messages must not stop the run.
 #[test]
 fn a_message_from_a_background_run_is_printed_despite_tostop() {
     let mut terminal = Terminal::new();
     terminal.server.redis.send(&["SET", KEY, "foreign"]);
-    terminal.bash.type_line("stty tostop; redlock-run -n --key job true & wait $!; echo \"status $?\"");
+    terminal
+        .bash
+        .type_line("stty tostop; redlock-run -n --key job true & wait $!; echo \"status $?\"");
     terminal.bash.pty.read_until("held by");
     terminal.bash.pty.read_until("status 75");
 }
@@ -323,8 +326,8 @@ fn the_shell_regains_the_terminal_when_an_inner_shell_is_killed() {
     sleep.signal(SIGKILL);
 }
 
-/// In a session without job control (`ssh -t host …`, a container's terminal), the kernel discards ^Z, because no shell
-/// could resume the stopped processes.
+/// In a session without job control (`ssh -t host …`, a container's terminal), the kernel discards
+/// ^Z, because no shell could resume the stopped processes.
 #[test]
 fn ctrl_z_stops_nothing_in_a_session_without_job_control() {
     for command in ["sleep 600", "redlock-run --key job sleep 600"] {

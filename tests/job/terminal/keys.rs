@@ -1,9 +1,12 @@
-//! The job gets each signal exactly once: directly if the terminal sends it, or through the wrapper if a process does.
+//! The job gets each signal exactly once: directly if the terminal sends it, or through the wrapper
+//! if a process does.
 
 use nix::libc;
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 
-use super::{SIGNAL_LOGGER, Terminal, finish_logger, start_logger_without_shell, while_wrapper_hangs};
+use super::{
+    SIGNAL_LOGGER, Terminal, finish_logger, start_logger_without_shell, while_wrapper_hangs,
+};
 use crate::support::hang::{self, Hung};
 use crate::support::job_dir::{guard_of, supervises};
 use crate::support::jobs::{COUNTS_SIGNALS, KEY};
@@ -59,12 +62,14 @@ fn signals_sent_by_a_process_are_forwarded_exactly_once() {
     terminal.prompt();
 }
 
-/// The guard may see the leader die before the wrapper returns from kill(2). strace forces that order.
+/// The guard may see the leader die before the wrapper returns from kill(2). strace forces that
+/// order.
 #[test]
 fn leftovers_get_the_signal_even_if_the_leader_dies_at_once() {
     let Some(strace) = tools::find("strace").filter(|_| hang::possible()) else { return };
     let mut terminal = Terminal::new();
-    let delay_kill = format!("{} -f -qq -o /dev/null -e inject=kill:delay_exit=500000", strace.display());
+    let delay_kill =
+        format!("{} -f -qq -o /dev/null -e inject=kill:delay_exit=500000", strace.display());
     let job = "redlock-run --kill-after 60s --key job sh -c 'sleep 600; true'";
     let (wrapper, leftover) = terminal.start_job(&format!("{delay_kill} {job}"), "sleep");
     wrapper.signal(SIGTERM);
@@ -72,7 +77,8 @@ fn leftovers_get_the_signal_even_if_the_leader_dies_at_once() {
     terminal.prompt();
 }
 
-/// Starts a run that acquires its lock while the guard hangs, so the job cannot start. The process is the wrapper.
+/// Starts a run that acquires its lock while the guard hangs, so the job cannot start. The process
+/// is the wrapper.
 fn about_to_start() -> (Terminal, Process, Hung) {
     let mut terminal = Terminal::new();
     terminal.server.redis.send(&["SET", KEY, "foreign"]);
@@ -104,7 +110,8 @@ fn a_key_pressed_before_the_job_starts_is_not_lost() {
     }
 }
 
-/// The job misses the signal, but has joined the foreground group by the time the wrapper handles it.
+/// The job misses the signal, but has joined the foreground group by the time the wrapper handles
+/// it.
 #[test]
 fn a_key_pressed_before_the_fork_and_handled_after_it_is_not_lost() {
     if !hang::possible() {
@@ -131,7 +138,8 @@ fn a_key_pressed_before_the_fork_and_handled_after_it_is_not_lost() {
     }
 }
 
-/// Uses real-time signals, which are queued. Two pending standard signals would merge and hide a duplicate.
+/// Uses real-time signals, which are queued. Two pending standard signals would merge and hide a
+/// duplicate.
 #[test]
 fn no_signal_sent_by_a_process_is_duplicated() {
     let Some(python) = tools::python() else { return };
@@ -148,12 +156,15 @@ fn no_signal_sent_by_a_process_is_duplicated() {
     terminal.prompt();
 }
 
-/// In a terminal, the wrapper shares the job's group. It gets the signal too, and must not forward it.
+/// In a terminal, the wrapper shares the job's group. It gets the signal too, and must not forward
+/// it.
 #[test]
 fn a_job_that_signals_its_own_group_gets_the_signal_once() {
     let mut terminal = Terminal::new();
     // The job waits 0.5 s for a possible duplicate, then exits with 4 plus the number of TERMs.
-    terminal.dir.script("job", "n=0; trap 'n=$((n+1))' TERM; kill -TERM 0; sleep 0.5; exit $((n + 4))");
+    terminal
+        .dir
+        .script("job", "n=0; trap 'n=$((n+1))' TERM; kill -TERM 0; sleep 0.5; exit $((n + 4))");
     terminal.bash.run("redlock-run --key job sh ./job");
     assert_eq!(terminal.status(), "5");
 }
@@ -186,8 +197,11 @@ fn ctrl_c_ends_the_wait_for_the_lock() {
 fn after_ctrl_c_the_lock_is_held_while_a_subshell_cleans_up() {
     let mut terminal = Terminal::new();
     // A command started with `&` ignores INT and cannot trap it; env restores the default.
-    let cleanup = "trap 'sleep 5; echo >clean; exit 0' INT; echo >ready; while :; do sleep 0.02; done";
-    terminal.dir.script("job", &format!("env --default-signal sh -c \"{cleanup}\" & exec sleep 600"));
+    let cleanup =
+        "trap 'sleep 5; echo >clean; exit 0' INT; echo >ready; while :; do sleep 0.02; done";
+    terminal
+        .dir
+        .script("job", &format!("env --default-signal sh -c \"{cleanup}\" & exec sleep 600"));
     terminal.bash.type_line("redlock-run --ttl 4s --key job sh ./job");
     wait_until("the subshell is ready", SOON, || terminal.dir.has("ready"));
     let leader = proc::children(guard_of(&terminal.dir.one("redlock-run")).pid).remove(0);
@@ -204,7 +218,9 @@ fn after_ctrl_c_the_lock_is_held_while_a_subshell_cleans_up() {
 fn a_subshell_that_ignores_ctrl_c_is_killed_when_kill_after_expires() {
     let mut terminal = Terminal::new();
     let script = "(trap '' INT; echo >ready; exec tail -f /dev/null) & wait";
-    terminal.bash.type_line(&format!("redlock-run --kill-after 300ms --key job sh -c \"{script}\""));
+    terminal
+        .bash
+        .type_line(&format!("redlock-run --kill-after 300ms --key job sh -c \"{script}\""));
     wait_until("the subshell is ready", SOON, || terminal.dir.has("ready"));
     let leftover = terminal.dir.one("tail");
     terminal.bash.pty.write("\x03");
@@ -250,7 +266,8 @@ fn a_change_of_the_window_size_reaches_the_job_once() {
 #[test]
 fn ctrl_z_and_ctrl_c_reach_a_command_under_timeout() {
     let mut terminal = Terminal::new();
-    let (wrapper, job) = terminal.start_job("redlock-run --key job -- timeout 1h sleep 600", "sleep");
+    let (wrapper, job) =
+        terminal.start_job("redlock-run --key job -- timeout 1h sleep 600", "sleep");
     terminal.bash.pty.write("\x1a");
     super::until_stopped(&[&wrapper, &job]);
     terminal.prompt();

@@ -10,8 +10,8 @@ use crate::support::pty::Pty;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Server, wait_until};
 
-/// Returns the terminal's modes before and after `script`. Uses `sh -c`, since an interactive bash restores them
-/// itself.
+/// Returns the terminal's modes before and after `script`. Uses `sh -c`, since an interactive bash
+/// restores them itself.
 fn modes_after(script: &str, during: impl Fn(&Server, &JobDir)) -> [Termios; 2] {
     let server = Server::start();
     let dir = JobDir::new();
@@ -26,8 +26,10 @@ fn modes_after(script: &str, during: impl Fn(&Server, &JobDir)) -> [Termios; 2] 
     [before, pty.modes()]
 }
 
-/// The start of a command whose job turns echo and line editing off. Each test adds the rest and the closing quote.
-const CHANGES_MODES: &str = "redlock-run --ttl 3s --key job sh -c 'stty -echo -icanon; echo >ready; ";
+/// The start of a command whose job turns echo and line editing off. Each test adds the rest and
+/// the closing quote.
+const CHANGES_MODES: &str =
+    "redlock-run --ttl 3s --key job sh -c 'stty -echo -icanon; echo >ready; ";
 
 fn wait_for_changed_modes(dir: &JobDir) {
     wait_until("the modes are changed", SOON, || dir.has("ready"));
@@ -90,7 +92,8 @@ fn the_shell_owns_the_terminal_however_the_run_ends() {
     terminal.bash.run("redlock-run --key job no-such-command");
     assert!(terminal.bash.owns_the_terminal(), "after a missing command");
     for (what, act, status) in ENDS {
-        let (wrapper, job) = terminal.start_job("redlock-run --ttl 3s --key job sleep 600", "sleep");
+        let (wrapper, job) =
+            terminal.start_job("redlock-run --ttl 3s --key job sleep 600", "sleep");
         act(&terminal.server, &wrapper, &job);
         terminal.bash.next_prompt();
         assert!(terminal.bash.owns_the_terminal(), "after {what}");

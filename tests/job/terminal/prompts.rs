@@ -9,7 +9,9 @@ use crate::support::{tools, wait_until};
 #[test]
 fn a_job_reads_a_secret_with_the_echo_off() {
     let mut terminal = Terminal::new();
-    terminal.bash.type_line("redlock-run --key job bash -c 'read -s -p \"secret: \" x; echo; echo got=$x'");
+    terminal
+        .bash
+        .type_line("redlock-run --key job bash -c 'read -s -p \"secret: \" x; echo; echo got=$x'");
     terminal.enter_password("secret: ");
 }
 
@@ -52,7 +54,9 @@ fn a_background_job_reads_a_password_after_fg() {
     let Some(python) = tools::python() else { return };
     let mut terminal = Terminal::new();
     terminal.bash.run(&format!("redlock-run --key job {} </dev/null &", password_prompt(&python)));
-    wait_until("the job stops at the prompt", SOON, || terminal.bash.run("jobs").contains("Stopped"));
+    wait_until("the job stops at the prompt", SOON, || {
+        terminal.bash.run("jobs").contains("Stopped")
+    });
     terminal.bash.type_line("fg");
     terminal.enter_password("password: ");
 }
@@ -63,7 +67,9 @@ fn a_password_prompt_works_when_stdin_is_a_pipe() {
         return;
     };
     let mut terminal = Terminal::new();
-    terminal.bash.type_line(&format!("echo dump | redlock-run --key job {}", password_prompt(&python)));
+    terminal
+        .bash
+        .type_line(&format!("echo dump | redlock-run --key job {}", password_prompt(&python)));
     terminal.enter_password("password: ");
 }
 
@@ -81,7 +87,9 @@ fn a_job_reads_from_both_the_terminal_and_a_pipe() {
 #[test]
 fn the_jobs_stty_changes_the_terminal() {
     let mut terminal = Terminal::new();
-    let shown = terminal.bash.run("redlock-run --key job stty -echo rows 33 columns 99; stty -a; stty echo");
+    let shown = terminal
+        .bash
+        .run("redlock-run --key job stty -echo rows 33 columns 99; stty -a; stty echo");
     assert!(shown.contains(" -echo ") && shown.contains("rows 33; columns 99"), "{shown}");
 }
 

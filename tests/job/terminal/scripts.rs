@@ -1,5 +1,5 @@
-//! In a terminal, the calling script shares its process group with the wrapper and the job. Ending the job must not
-//! affect the script or its other children.
+//! In a terminal, the calling script shares its process group with the wrapper and the job. Ending
+//! the job must not affect the script or its other children.
 
 use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGKILL, SIGSTOP, SIGTERM};
 use nix::sys::signal::killpg;
@@ -92,7 +92,9 @@ fn the_whole_tree_of_a_job_in_a_terminal_dies_and_the_script_lives() {
     for (what, act) in endings {
         let mut terminal = Terminal::new();
         terminal.dir.script("job", TREE);
-        terminal.dir.script("script", "redlock-run --ttl 3s --key job sh ./job\necho after\nexec cat\n");
+        terminal
+            .dir
+            .script("script", "redlock-run --ttl 3s --key job sh ./job\necho after\nexec cat\n");
         terminal.bash.type_line("sh ./script");
         let tree = terminal.dir.all("sleep", 4);
         let wrapper = terminal.dir.one("redlock-run");
@@ -107,7 +109,8 @@ fn the_whole_tree_of_a_job_in_a_terminal_dies_and_the_script_lives() {
     }
 }
 
-/// `kill -9 %1` kills wrapper and leader at once. The guard has its own group, so it survives and ends the rest.
+/// `kill -9 %1` kills wrapper and leader at once. The guard has its own group, so it survives and
+/// ends the rest.
 #[test]
 fn killing_the_whole_group_in_a_terminal_leaves_no_process() {
     let mut terminal = Terminal::new();

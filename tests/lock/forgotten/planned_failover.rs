@@ -1,4 +1,5 @@
-//! A planned failover loses no lock, so it delays no waiter, even if the holder leaves no record of its end.
+//! A planned failover loses no lock, so it delays no waiter, even if the holder leaves no record of
+//! its end.
 
 use std::time::Duration;
 
@@ -11,16 +12,19 @@ use crate::support::{Run, wait_until};
 
 const SENTINEL: [&str; 2] = ["--sentinel", MASTER];
 
-/// Starts a waiter, fails over, calls `release` 2 s later, and expects the waiter to start without a lock delay.
+/// Starts a waiter, fails over, calls `release` 2 s later, and expects the waiter to start without
+/// a lock delay.
 fn assert_no_delay(group: &SentinelGroup, waiters: &Waiters<'_>, release: impl FnOnce()) {
     let mut waiter = waiters.wait("waiter", &[&SENTINEL[..], &["-w", "2m"]].concat(), ":");
     group.fail_over();
     let new_master = &group.servers[1];
     stays("the lock is held", Duration::from_secs(2), || new_master.redis.exists(KEY));
     std::thread::scope(|scope| {
-        // Sentinel would do this after about ten seconds. Until then, the waiter asks the old master.
+        // Sentinel would do this after about ten seconds. Until then, the waiter asks the old
+        // master.
         let old_master = group.servers[0].redis.clone();
-        let follow = ["REPLICAOF".to_owned(), "127.0.0.1".to_owned(), new_master.port().to_string()];
+        let follow =
+            ["REPLICAOF".to_owned(), "127.0.0.1".to_owned(), new_master.port().to_string()];
         scope.spawn(move || {
             std::thread::sleep(Duration::from_secs(3));
             old_master.query::<String>(&follow);

@@ -16,7 +16,8 @@ fn a_delay_that_is_lost_before_the_waiter_has_seen_it_is_stored_again() {
     let waiters = Waiters::on(&server);
     let proxy = Proxy::on_socket(&server);
     let holder = waiters.holding(&["--ttl", "10m"]);
-    let mut waiter = blocked_waiter(&server, &waiters, &["--url", proxy.url(), "--command-timeout", "20s"]);
+    let mut waiter =
+        blocked_waiter(&server, &waiters, &["--url", proxy.url(), "--command-timeout", "20s"]);
     holder.signal(SIGSTOP);
     // The second loss comes while the reply to the first delay is on its way.
     proxy.set(Mode::Delay(Duration::from_secs(1)));

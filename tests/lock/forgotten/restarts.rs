@@ -5,9 +5,12 @@ use std::time::Instant;
 use crate::lock::waiters::QUEUE;
 use crate::support::jobs::{KEY, zone_at_three};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Mode, Proxy, Run, Running, Server, in_parallel, stalls, trials, wait_until};
+use crate::support::{
+    JobDir, Mode, Proxy, Run, Running, Server, in_parallel, stalls, trials, wait_until,
+};
 
-/// Needs 3 s to exit. The kernel tells whether two jobs live at once, because each keeps a file locked until it exits.
+/// Needs 3 s to exit. The kernel tells whether two jobs live at once, because each keeps a file
+/// locked until it exits.
 const SLOW_TO_EXIT: &str = "exec 9>>alive; flock -n 9 || echo $$ >>overlaps
 trap 'sleep 3 9>&-; exit' TERM; echo $$ >>started; while :; do sleep 0.05 9>&-; done 2>/dev/null";
 
@@ -28,7 +31,8 @@ impl Hosts {
     }
 
     fn spawn(&self) -> Running {
-        let host = Run::of("sh", ["-c", self.script, SLOW_TO_EXIT]).env("REDLOCK_RUN_URL", &self.url);
+        let host =
+            Run::of("sh", ["-c", self.script, SLOW_TO_EXIT]).env("REDLOCK_RUN_URL", &self.url);
         host.env("TZ", &self.zone).in_dir(self.dir.path()).spawn()
     }
 
@@ -36,7 +40,8 @@ impl Hosts {
         self.dir.read(file).lines().count()
     }
 
-    /// Starts a job and a host that waits for it, calls `lose`, and expects the second job only after the first.
+    /// Starts a job and a host that waits for it, calls `lose`, and expects the second job only
+    /// after the first.
     fn take_turns(&self, waits: impl Fn() -> bool, lose: impl FnOnce()) {
         let mut first = self.spawn();
         wait_until("the job runs", SOON, || self.count("started") == 1);
@@ -86,11 +91,13 @@ fn supervised_daemons_do_not_overlap_in_an_empty_restart_if_the_standbys_have_se
             }
             hosts.count("started") > restart && server.waiters() == 2
         });
-        // A waiter that has not seen the leader yet is a limit that docs/guarantees.md lists. Each attempt renews its entry.
+        // A waiter that has not seen the leader yet is a limit that docs/guarantees.md lists. Each
+        // attempt renews its entry.
         let entries = || server.redis.query::<Vec<String>>(&["ZRANGE", QUEUE, "0", "-1"]);
         let before = entries();
         wait_until("both have seen the leader", SOON, || {
-            entries().iter().filter(|entry| !before.contains(entry)).count() == 2 && server.waiters() == 2
+            entries().iter().filter(|entry| !before.contains(entry)).count() == 2
+                && server.waiters() == 2
         });
         if restart < restarts {
             server.kill();

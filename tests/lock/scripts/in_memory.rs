@@ -1,5 +1,5 @@
-//! The simulation's Redis in memory gives the same replies to the table of scripts as a real one, and ends with the same
-//! data.
+//! The simulation's Redis in memory gives the same replies to the table of scripts as a real one,
+//! and ends with the same data.
 
 #[allow(dead_code)] // Parts are used only by the simulation.
 #[path = "../../simulation/memory_redis/mod.rs"]
@@ -25,8 +25,9 @@ fn readings(key: &str) -> [Vec<String>; 5] {
 fn copy(redis: &Client) -> Store {
     let mut store = Store::default();
     store.clock = Duration::from_millis(now(redis).unsigned_abs());
-    let mut call =
-        |words: &[&str]| store.call(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
+    let mut call = |words: &[&str]| {
+        store.call(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>())
+    };
     match &*redis.query::<String>(&["TYPE", KEY]) {
         "string" => call(&["SET", KEY, &redis.get(KEY).expect("a string")]),
         "list" => call(&["RPUSH", KEY, "theirs"]),
@@ -44,11 +45,15 @@ fn simulated_reply(reply: &Reply) -> String {
     shown(redis::parse_redis_value(reply.encode().as_bytes()).and_then(Value::extract_error))
 }
 
-/// Whether two texts are equal, except that times and TTLs may be `slack` apart, because the real clock goes on.
+/// Whether two texts are equal, except that times and TTLs may be `slack` apart, because the real
+/// clock goes on.
 fn are_alike(one: &str, other: &str, slack: Duration) -> bool {
     let numbers = |text: &str| -> Vec<u128> {
         // The state of `K:fence` is two numbers of 16 digits.
-        let parts = text.as_bytes().split(|byte| !byte.is_ascii_digit()).flat_map(|digits| digits.chunks(16));
+        let parts = text
+            .as_bytes()
+            .split(|byte| !byte.is_ascii_digit())
+            .flat_map(|digits| digits.chunks(16));
         parts.filter_map(|digits| str::from_utf8(digits).ok()?.parse().ok()).collect()
     };
     let is_near = |(one, other): (u128, u128)| match one.max(other) {
@@ -65,17 +70,21 @@ fn the_redis_of_the_simulation_runs_each_script_as_a_real_one_does() {
     let (server, scripts) = (Server::start(), Scripts::new().expect("scripts that compile"));
     let (redis, mut wrong) = (&server.redis, Vec::new());
     let mut connection = redis.connect().expect("a connection");
-    let mut real_reply = |words: &[String]| shown(redis::Cmd::new().arg(words).query(&mut connection));
+    let mut real_reply =
+        |words: &[String]| shown(redis::Cmd::new().arg(words).query(&mut connection));
     for Row(name, arguments, ..) in TABLE {
         let mut kinds = KINDS.to_vec();
         while let Some(kind) = kinds.pop() {
             plant(redis, kind);
-            let (began, mut store, words) = (Instant::now(), copy(redis), command(redis, name, arguments));
+            let (began, mut store, words) =
+                (Instant::now(), copy(redis), command(redis, name, arguments));
             // The second call meets the side keys that the first has left.
-            let eval = |_| (real_reply(&words), simulated_reply(&scripts.eval(&mut store, &words[1..]).1));
+            let eval =
+                |_| (real_reply(&words), simulated_reply(&scripts.eval(&mut store, &words[1..]).1));
             let mut pairs = [1, 2].map(eval).to_vec();
-            for reading in
-                words[3..][..words[2].parse().expect("a count")].iter().flat_map(|key| readings(key))
+            for reading in words[3..][..words[2].parse().expect("a count")]
+                .iter()
+                .flat_map(|key| readings(key))
             {
                 pairs.push((real_reply(&reading), simulated_reply(&store.call(&reading))));
             }
@@ -85,7 +94,9 @@ fn the_redis_of_the_simulation_runs_each_script_as_a_real_one_does() {
                 kinds.push(kind);
             } else {
                 pairs.retain(|(real, simulated)| !are_alike(real, simulated, slack));
-                wrong.extend(pairs.iter().map(|pair| format!("{name} {arguments:?} on {kind:?}: {pair:#?}")));
+                wrong.extend(
+                    pairs.iter().map(|pair| format!("{name} {arguments:?} on {kind:?}: {pair:#?}")),
+                );
             }
         }
     }

@@ -1,5 +1,5 @@
-//! The scripts under Lua 5.4, which Dragonfly and Garnet run. It converts no strings in comparisons, tells integers from
-//! floats, and lacks some functions of the Lua 5.1 in Redis.
+//! The scripts under Lua 5.4, which Dragonfly and Garnet run. It converts no strings in
+//! comparisons, tells integers from floats, and lacks some functions of the Lua 5.1 in Redis.
 
 mod front;
 
@@ -16,7 +16,8 @@ use front::Front;
 fn every_script_replies_as_the_table_says() {
     let server = Server::start();
     let Some(front) = Front::of(&server) else { return };
-    let (redis, through_lua, mut wrong) = (&server.redis, Client::new(front.url.clone(), None), Vec::new());
+    let (redis, through_lua, mut wrong) =
+        (&server.redis, Client::new(front.url.clone(), None), Vec::new());
     for Row(name, arguments, _, results) in TABLE {
         for (kind, expected) in KINDS.into_iter().zip(results) {
             plant(redis, kind);
@@ -110,7 +111,9 @@ fn waiters_take_over_from_a_killed_run_past_a_dead_waiter() {
     holder.job();
     let mut waiters = [1, 2, 3].map(|place| {
         let waiter = run(&front, "-k job true").spawn();
-        wait_until("it waits", SOON, || server.redis.query::<u32>(&["ZCARD", "job:intent"]) == place);
+        wait_until("it waits", SOON, || {
+            server.redis.query::<u32>(&["ZCARD", "job:intent"]) == place
+        });
         waiter
     });
     run(&front, "pause --wait 300ms job").finish().any_output().expect_status(75);

@@ -29,7 +29,10 @@ impl Scripts {
         lua.load(REDIS).call::<()>(pcall)?;
         let mut compiled = BTreeMap::new();
         for (name, script) in SCRIPTS {
-            compiled.insert(script.text, (*name, lua.load(script.text).set_name(*name).into_function()?));
+            compiled.insert(
+                script.text,
+                (*name, lua.load(script.text).set_name(*name).into_function()?),
+            );
         }
         Ok(Self { lua, compiled })
     }
@@ -56,7 +59,8 @@ fn to_lua(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
         Reply::Status(text) => Value::Table(lua.create_table_from([("ok", text)])?),
         Reply::Error(text) => Value::Table(lua.create_table_from([("err", text)])?),
         Reply::List(items) => {
-            let items: mlua::Result<Vec<_>> = items.into_iter().map(|item| to_lua(lua, item)).collect();
+            let items: mlua::Result<Vec<_>> =
+                items.into_iter().map(|item| to_lua(lua, item)).collect();
             Value::Table(lua.create_sequence_from(items?)?)
         }
     })
@@ -71,7 +75,9 @@ fn from_lua(value: &Value) -> Reply {
         Value::Table(table) => match (table.get("err"), table.get("ok")) {
             (Ok(Some(text)), _) => Reply::Error(text),
             (_, Ok(Some(text))) => Reply::Status(text),
-            _ => Reply::List(table.sequence_values().map(|item| from_lua(&item.unwrap())).collect()),
+            _ => {
+                Reply::List(table.sequence_values().map(|item| from_lua(&item.unwrap())).collect())
+            }
         },
         _ => Reply::Nil,
     }

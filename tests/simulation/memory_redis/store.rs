@@ -30,7 +30,11 @@ impl Reply {
             Self::Status(text) => format!("+{text}\r\n"),
             Self::Error(text) => format!("-{text}\r\n"),
             Self::List(items) => {
-                format!("*{}\r\n{}", items.len(), items.iter().map(Self::encode).collect::<String>())
+                format!(
+                    "*{}\r\n{}",
+                    items.len(),
+                    items.iter().map(Self::encode).collect::<String>()
+                )
             }
         }
     }
@@ -99,9 +103,11 @@ impl Store {
     }
 
     fn carry_out(&mut self, name: &str, key: &str, rest: &[String]) -> Reply {
-        let number =
-            |at: usize| rest[at].parse::<i64>().unwrap_or_else(|_| panic!("{name} {rest:?}: no integer"));
-        // The positions that the first two arguments select, as GETRANGE, LRANGE and ZRANGE count them.
+        let number = |at: usize| {
+            rest[at].parse::<i64>().unwrap_or_else(|_| panic!("{name} {rest:?}: no integer"))
+        };
+        // The positions that the first two arguments select, as GETRANGE, LRANGE and ZRANGE count
+        // them.
         let range = |length: usize| {
             let from_start = |index: i64| if index < 0 { index + length as i64 } else { index };
             let end = (from_start(number(1)) + 1).clamp(0, length as i64) as usize;
@@ -110,12 +116,16 @@ impl Store {
         let option = |word: &str| rest.iter().skip(1).position(|it| it == word).map(|at| at + 1);
         let (clock, now) = (self.clock, self.millis());
         match name {
-            "RPUSH" | "LPUSH" => drop(self.data.entry(key.into()).or_insert(Data::List(VecDeque::new()))),
+            "RPUSH" | "LPUSH" => {
+                drop(self.data.entry(key.into()).or_insert(Data::List(VecDeque::new())))
+            }
             "ZADD" => drop(self.data.entry(key.into()).or_insert(Data::Sorted(BTreeSet::new()))),
             _ => {}
         }
         match (name, self.data.get_mut(key)) {
-            ("TIME", _) => Reply::texts(&[clock.as_secs().to_string(), clock.subsec_micros().to_string()]),
+            ("TIME", _) => {
+                Reply::texts(&[clock.as_secs().to_string(), clock.subsec_micros().to_string()])
+            }
             ("TYPE", None) => Reply::Status("none".into()),
             ("TYPE", Some(Data::Text(_))) => Reply::Status("string".into()),
             ("TYPE", Some(Data::List(_))) => Reply::Status("list".into()),
@@ -151,9 +161,10 @@ impl Store {
             ("LRANGE", Some(Data::List(list))) => Reply::texts(list.range(range(list.len()))),
             ("ZADD", Some(Data::Sorted(set))) => Reply::Number(set.insert(rest[1].clone()).into()),
             ("ZREM", Some(Data::Sorted(set))) => Reply::Number(set.remove(&rest[0]).into()),
-            ("ZRANK", Some(Data::Sorted(set))) => {
-                set.iter().position(|it| *it == rest[0]).map_or(Reply::Nil, |at| Reply::Number(at as i64))
-            }
+            ("ZRANK", Some(Data::Sorted(set))) => set
+                .iter()
+                .position(|it| *it == rest[0])
+                .map_or(Reply::Nil, |at| Reply::Number(at as i64)),
             ("ZRANGE", Some(Data::Sorted(set))) => {
                 let range = range(set.len());
                 Reply::texts(set.iter().take(range.end).skip(range.start))
@@ -166,10 +177,12 @@ impl Store {
             ("ZRANK" | "LPOP", None) => Reply::Nil,
             ("LRANGE" | "ZRANGE" | "ZRANGEBYLEX", None) => Reply::List(Vec::new()),
             (
-                "GETRANGE" | "RPUSH" | "LPUSH" | "LPOP" | "LRANGE" | "ZADD" | "ZREM" | "ZRANK" | "ZRANGE"
-                | "ZRANGEBYLEX",
+                "GETRANGE" | "RPUSH" | "LPUSH" | "LPOP" | "LRANGE" | "ZADD" | "ZREM" | "ZRANK"
+                | "ZRANGE" | "ZRANGEBYLEX",
                 _,
-            ) => Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into()),
+            ) => Reply::Error(
+                "WRONGTYPE Operation against a key holding the wrong kind of value".into(),
+            ),
             ("CLUSTER", _) => Reply::Error("ERR This instance has cluster support disabled".into()),
             _ => panic!("the simulated Redis lacks {name} {key} {rest:?}"),
         }

@@ -1,4 +1,5 @@
-//! The events that a scenario is meant to reach. A rule about an event that never happens would prove nothing.
+//! The events that a scenario is meant to reach. A rule about an event that never happens would
+//! prove nothing.
 
 use crate::Scenario;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,8 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// The events that this many `seeds` of a scenario must reach. Rare events are expected only of long runs.
+    /// The events that this many `seeds` of a scenario must reach. Rare events are expected only of
+    /// long runs.
     pub(crate) fn expected(scenario: Scenario, seeds: usize) -> impl Iterator<Item = Self> {
         let with_fewest_seeds: &[_] = match scenario {
             Scenario::Faults => &[
@@ -40,6 +42,9 @@ impl Event {
                 (Self::StepUnderKeptLock, 300),
             ],
         };
-        with_fewest_seeds.iter().filter(move |(_, fewest)| seeds >= *fewest).map(|(event, _)| *event)
+        with_fewest_seeds
+            .iter()
+            .filter(move |(_, fewest)| seeds >= *fewest)
+            .map(|(event, _)| *event)
     }
 }

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::{self, SIGINT, SIGKILL, SIGTERM};
 
-use super::pipeline::{self, DEPLOYMENTS, DEPLOYMENTS_AND_TESTS, LEASE, Repository, SLOWLY, two_pipelines};
+use super::pipeline::{
+    self, DEPLOYMENTS, DEPLOYMENTS_AND_TESTS, LEASE, Repository, SLOWLY, two_pipelines,
+};
 use super::real;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Running, Server, scratch, stalls, wait_until};
@@ -38,10 +40,14 @@ fn act(repository: &Repository<'_>) -> Running {
 #[test]
 #[ignore = "make test-real"]
 fn actionlint_accepts_the_examples_and_our_own_workflows() {
-    let folders = [example("github"), Path::new(env!("CARGO_MANIFEST_DIR")).join(".github/workflows")];
+    let folders =
+        [example("github"), Path::new(env!("CARGO_MANIFEST_DIR")).join(".github/workflows")];
     for folder in folders {
-        let files = fs::read_dir(folder).expect("workflows").map(|file| file.expect("a file").path());
-        real(&JobDir::new(), ["actionlint".into()].into_iter().chain(files)).finish().expect_status(0);
+        let files =
+            fs::read_dir(folder).expect("workflows").map(|file| file.expect("a file").path());
+        real(&JobDir::new(), ["actionlint".into()].into_iter().chain(files))
+            .finish()
+            .expect_status(0);
     }
 }
 
@@ -49,16 +55,21 @@ fn actionlint_accepts_the_examples_and_our_own_workflows() {
 #[ignore = "make test-real"]
 fn two_deployments_exclude_each_other() {
     let (server, files) = (Server::start(), JobDir::new());
-    let pack = r#"mkdir bin packed && ln -s "$0" packed/redlock-run && tar -czf archive.tar.gz packed"#;
+    let pack =
+        r#"mkdir bin packed && ln -s "$0" packed/redlock-run && tar -czf archive.tar.gz packed"#;
     real(&files, ["sh", "-c", pack, scratch::program()]).finish().expect_status(0);
     // The download comes from a file, and does not go into the host's /usr/local/bin.
     let text = fs::read_to_string(example("github/deploy.yml")).expect("the example");
-    let url = text.split_whitespace().find(|word| word.starts_with("https://")).expect("the archive's URL");
+    let url = text
+        .split_whitespace()
+        .find(|word| word.starts_with("https://"))
+        .expect("the archive's URL");
     let folder = files.path().display();
     let text = text.replace(url, &format!("file://{folder}/archive.tar.gz"));
     let text = text.replace("sudo tar -xz -C /usr/local/bin", &format!("tar -xz -C {folder}/bin"));
     assert!(!text.contains("sudo") && !text.contains("/usr/local"), "{text}");
-    let repositories = ["first", "second"].map(|name| Repository::new(&server, name, WORKFLOW, &text));
+    let repositories =
+        ["first", "second"].map(|name| Repository::new(&server, name, WORKFLOW, &text));
     assert_eq!(two_pipelines(&repositories, act, "deploy-production", NOTE), DEPLOYMENTS);
     assert!(files.has("bin/redlock-run"));
 }
@@ -77,7 +88,8 @@ fn a_failed_test_releases_the_lock() {
     pipeline::a_failed_test_releases_the_lock(&several_steps(&Server::start(), "first"), act);
 }
 
-/// Signals act during a step. The lock must be held while that step runs, and free within a lease after both have exited.
+/// Signals act during a step. The lock must be held while that step runs, and free within a lease
+/// after both have exited.
 fn signal_during_a_step(signal: Signal) {
     let server = Server::start();
     let repository = several_steps(&server, "first");

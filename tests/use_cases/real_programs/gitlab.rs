@@ -29,15 +29,22 @@ fn gitlab_ci_local(repository: &Repository<'_>) -> Running {
 fn two_deployments_exclude_each_other() {
     let server = Server::start();
     let repositories = ["first", "second"].map(|name| repository(&server, name, "deploy.yml"));
-    assert_eq!(two_pipelines(&repositories, gitlab_ci_local, "deploy-production", NOTE), DEPLOYMENTS);
+    assert_eq!(
+        two_pipelines(&repositories, gitlab_ci_local, "deploy-production", NOTE),
+        DEPLOYMENTS
+    );
 }
 
 #[test]
 #[ignore = "make test-real"]
 fn two_pipelines_of_several_steps_exclude_each_other() {
     let server = Server::start();
-    let repositories = ["first", "second"].map(|name| repository(&server, name, "several-steps.yml"));
-    assert_eq!(two_pipelines(&repositories, gitlab_ci_local, "staging", NOTE), DEPLOYMENTS_AND_TESTS);
+    let repositories =
+        ["first", "second"].map(|name| repository(&server, name, "several-steps.yml"));
+    assert_eq!(
+        two_pipelines(&repositories, gitlab_ci_local, "staging", NOTE),
+        DEPLOYMENTS_AND_TESTS
+    );
 }
 
 #[test]

@@ -13,7 +13,8 @@ use crate::support::wait::{SOON, stays, wait_for};
 use crate::support::{JobDir, Run, Running, Server, wait_until};
 use crate::use_cases::examples::example;
 
-/// A Celery application and a WSGI application. Both do their work in a subprocess, which lasts until `finish` exists.
+/// A Celery application and a WSGI application. Both do their work in a subprocess, which lasts
+/// until `finish` exists.
 const SHOP: &str = r"
 import os, subprocess
 from celery import Celery
@@ -53,7 +54,8 @@ impl Shop {
     }
 
     fn start(&self, line: &str) -> Running {
-        let run = real(&self.dir, line.split_whitespace()).env("REDLOCK_RUN_URL", self.server.url());
+        let run =
+            real(&self.dir, line.split_whitespace()).env("REDLOCK_RUN_URL", self.server.url());
         run.env("BROKER", self.server.tcp_url()).spawn()
     }
 
@@ -155,8 +157,9 @@ fn without_the_flag_term_kills_the_work_of_a_request() {
 fn no_process_of_celery_outlives_a_time_limit_a_lost_lock_or_a_killed_wrapper() {
     let start = |options: &str| {
         let shop = Shop::new();
-        let mut run =
-            shop.start(&format!("redlock-run --signal-main --kill-after 1s --key beat {options} {WORKER}"));
+        let mut run = shop.start(&format!(
+            "redlock-run --signal-main --kill-after 1s --key beat {options} {WORKER}"
+        ));
         shop.await_work(&mut run);
         (shop, run)
     };
@@ -181,7 +184,8 @@ fn no_process_of_celery_outlives_a_time_limit_a_lost_lock_or_a_killed_wrapper() 
 fn celery_beat_moves_from_the_unit_to_the_pod() {
     let shop = Shop::new();
     let pod = fs::read_to_string(example("standby/deployment.yml")).expect("the example");
-    let command = pod.lines().find_map(|line| line.trim().strip_prefix("command: ")).expect("a command");
+    let command =
+        pod.lines().find_map(|line| line.trim().strip_prefix("command: ")).expect("a command");
     let tasks = || shop.server.redis.query::<u64>(&["LLEN", "celery"]);
     let mut leader = shop.start(&line_of_the_unit());
     wait_until("the leader sends a task", SLOWLY, || tasks() > 0);

@@ -15,7 +15,8 @@ pub(super) const LEASE: Duration = Duration::from_secs(5);
 /// A runner may take this long to start on a busy machine.
 pub(super) const SLOWLY: Duration = Duration::from_secs(90);
 
-/// A repository with one commit. Its `deploy.sh` and `test.sh` write to a log that all pipelines of the server share.
+/// A repository with one commit. Its `deploy.sh` and `test.sh` write to a log that all pipelines of
+/// the server share.
 pub(super) struct Repository<'a> {
     pub(super) dir: JobDir,
     pub(super) server: &'a Server,
@@ -23,7 +24,8 @@ pub(super) struct Repository<'a> {
 }
 
 impl<'a> Repository<'a> {
-    /// The commit has `text` in `file`. Its `deploy.sh` outlasts all signals but KILL until [`Self::let_deploy_end`].
+    /// The commit has `text` in `file`. Its `deploy.sh` outlasts all signals but KILL until
+    /// [`Self::let_deploy_end`].
     pub(super) fn new(server: &'a Server, name: &'static str, file: &str, text: &str) -> Self {
         let (dir, shared) = (JobDir::new(), server.dir().display());
         let deploy = format!(
@@ -31,11 +33,15 @@ impl<'a> Repository<'a> {
              until [ -e {name}.ends ]; do sleep 0.05; done\necho {name} has deployed >>steps\n"
         );
         write_executable(&dir.path().join("deploy.sh"), &deploy, 0o755);
-        let test = format!("#!/bin/sh\necho {name} tests >>{shared}/steps\n[ ! -e {shared}/{name}.fails ]\n");
+        let test = format!(
+            "#!/bin/sh\necho {name} tests >>{shared}/steps\n[ ! -e {shared}/{name}.fails ]\n"
+        );
         write_executable(&dir.path().join("test.sh"), &test, 0o755);
-        fs::create_dir_all(dir.path().join(file).parent().expect("a directory")).expect("a directory");
+        fs::create_dir_all(dir.path().join(file).parent().expect("a directory"))
+            .expect("a directory");
         dir.script(file, text);
-        // Runners keep their caches in HOME, which is this directory. All commits have the same time, for `--newest`.
+        // Runners keep their caches in HOME, which is this directory. All commits have the same
+        // time, for `--newest`.
         dir.script(".gitignore", ".cache\n.config\n.local\n.gitlab-ci-local\n");
         let commit = format!(
             "git init -q -b main && git config user.name Test && git config user.email test@example.com &&
@@ -43,7 +49,8 @@ impl<'a> Repository<'a> {
              git update-ref refs/remotes/origin/main HEAD &&
              git symbolic-ref refs/remotes/origin/HEAD refs/remotes/origin/main"
         );
-        let git = real(&dir, ["sh", "-c", &commit]).env("GIT_COMMITTER_DATE", "2027-01-08T03:00:00Z");
+        let git =
+            real(&dir, ["sh", "-c", &commit]).env("GIT_COMMITTER_DATE", "2027-01-08T03:00:00Z");
         git.finish().expect_status(0);
         Self { dir, server, name }
     }
@@ -52,7 +59,8 @@ impl<'a> Repository<'a> {
     pub(super) fn deployment(&self, pipeline: &mut Running) -> Process {
         wait_for("deploy.sh runs", SLOWLY, || {
             assert!(pipeline.status().is_none(), "{}", output(pipeline));
-            let pid = fs::read_to_string(self.server.dir().join(format!("{}.pid", self.name))).ok()?;
+            let pid =
+                fs::read_to_string(self.server.dir().join(format!("{}.pid", self.name))).ok()?;
             Process::find(pid.strip_suffix('\n')?.parse().ok()?)
         })
     }
@@ -74,8 +82,9 @@ pub(super) fn output(pipeline: &Running) -> String {
     pipeline.stdout_so_far() + &pipeline.stderr_so_far()
 }
 
-/// Starts a second pipeline while the first one deploys. Its log must name the holder of `key`, with a `note` that links to
-/// the first pipeline. Returns what the steps of both have done, in order.
+/// Starts a second pipeline while the first one deploys. Its log must name the holder of `key`,
+/// with a `note` that links to the first pipeline. Returns what the steps of both have done, in
+/// order.
 pub(super) fn two_pipelines(
     [first, second]: &[Repository<'_>; 2],
     start: impl Fn(&Repository<'_>) -> Running,
@@ -88,7 +97,10 @@ pub(super) fn two_pipelines(
     let mut waiter = start(second);
     let line = wait_for("the waiting pipeline names the holder", SLOWLY, || {
         assert!(waiter.status().is_none(), "{}", output(&waiter));
-        output(&waiter).lines().find(|line| line.contains(" in the wait queue, waited ")).map(str::to_owned)
+        output(&waiter)
+            .lines()
+            .find(|line| line.contains(" in the wait queue, waited "))
+            .map(str::to_owned)
     });
     println!("{line}");
     assert!(line.contains(&format!("lock '{key}' is held by ")) && line.contains(note), "{line}");
@@ -119,7 +131,8 @@ pub(super) const DEPLOYMENTS_AND_TESTS: [&str; 6] = [
     "second tests",
 ];
 
-/// The pipeline of an example for several steps must fail if its test does, and must release its lock all the same.
+/// The pipeline of an example for several steps must fail if its test does, and must release its
+/// lock all the same.
 pub(super) fn a_failed_test_releases_the_lock(
     repository: &Repository<'_>,
     start: impl Fn(&Repository<'_>) -> Running,

@@ -1,6 +1,7 @@
 //! Three hosts whose supervisors restart a daemon with `--standby`, in real time.
 //!
-//! `SEED` gives other faults. With `--nocapture`, the second test prints the hand-over times of docs/leader-election.md.
+//! `SEED` gives other faults. With `--nocapture`, the second test prints the hand-over times of
+//! docs/leader-election.md.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,9 +11,12 @@ use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGKILL, SIGSTOP, SIGTERM};
 use crate::support::jobs::KEY;
 use crate::support::rng::Rng;
 use crate::support::wait::{SOON, stays};
-use crate::support::{JobDir, Outcome, Process, Run, Running, Server, slow_tests_are_wanted, wait_until};
+use crate::support::{
+    JobDir, Outcome, Process, Run, Running, Server, slow_tests_are_wanted, wait_until,
+};
 
-/// The kernel tells whether two daemons live at once, because each keeps a file locked until it dies.
+/// The kernel tells whether two daemons live at once, because each keeps a file locked until it
+/// dies.
 const DAEMON: &str = r#"began=$EPOCHREALTIME; exec 9>>alive; flock -n 9 || echo $$ >>overlaps
 echo "$0 $$ $began" >>log; exec sleep 600"#;
 
@@ -57,11 +61,23 @@ impl Hosts {
     }
 
     fn spawn(&self, host: usize) -> Running {
-        let line = ["--standby", "--ttl", self.ttl, "-k", KEY, "--", "bash", "-c", DAEMON, &host.to_string()];
+        let line = [
+            "--standby",
+            "--ttl",
+            self.ttl,
+            "-k",
+            KEY,
+            "--",
+            "bash",
+            "-c",
+            DAEMON,
+            &host.to_string(),
+        ];
         Run::on(&self.server, line).in_dir(self.dir.path()).spawn()
     }
 
-    /// Restarts what has ended. A run is dropped only when its processes are gone, because dropping it kills them.
+    /// Restarts what has ended. A run is dropped only when its processes are gone, because dropping
+    /// it kills them.
     fn supervise(&mut self) {
         for host in 0..self.runs.len() {
             if self.runs[host].status().is_some() && self.runs[host].processes().is_empty() {
@@ -112,7 +128,9 @@ impl Hosts {
         match mishap {
             Mishap::Term => run.signal(SIGTERM),
             Mishap::HangUp => run.signal(SIGHUP),
-            Mishap::Stop => Run::on(&self.server, ["stop", KEY]).finish().any_output().expect_status(0),
+            Mishap::Stop => {
+                Run::on(&self.server, ["stop", KEY]).finish().any_output().expect_status(0)
+            }
             Mishap::KillWrapper => run.signal(SIGKILL),
             Mishap::KillDaemon => Process::find(leader.pid).expect("the daemon").signal(SIGKILL),
             Mishap::LoseHost => run.lose_host(),
@@ -140,14 +158,15 @@ impl Hosts {
 #[test]
 fn slow_three_supervised_daemons_never_run_at_once_under_fifty_faults() {
     use Mishap::{
-        FreezeWrapper, HangUp, KillDaemon, KillStandby, KillWrapper, LoseHost, RedisHangs, RedisRestarts,
-        Stop, Term,
+        FreezeWrapper, HangUp, KillDaemon, KillStandby, KillWrapper, LoseHost, RedisHangs,
+        RedisRestarts, Stop, Term,
     };
     if !slow_tests_are_wanted() {
         return;
     }
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let (mut random, mut hosts, mut counts) = (Rng::new(seed, 0), Hosts::start("3s"), BTreeMap::new());
+    let (mut random, mut hosts, mut counts) =
+        (Rng::new(seed, 0), Hosts::start("3s"), BTreeMap::new());
     let crashes = [KillWrapper, KillDaemon, LoseHost];
     let others = [KillStandby, FreezeWrapper, RedisHangs, RedisRestarts];
     let mut mishaps = [&[Term, HangUp, Stop][..], &crashes, &others].concat().repeat(5);
@@ -198,8 +217,11 @@ fn slow_a_standby_takes_over_at_once_unless_the_leaders_host_is_lost() {
     {
         let hand_over = |_| {
             let leader = hosts.settle();
-            let lasts =
-                if mishap == Mishap::LoseHost { Duration::from_secs(10) } else { Duration::from_millis(400) };
+            let lasts = if mishap == Mishap::LoseHost {
+                Duration::from_secs(10)
+            } else {
+                Duration::from_millis(400)
+            };
             hosts.supervise_for(random.length(Duration::from_millis(200)..lasts));
             let began = SystemTime::now();
             hosts.suffer(mishap, &leader, Duration::ZERO);

@@ -77,7 +77,8 @@ fn bring_about(end: End, fleet: &Fleet, holding: &Holding) {
     }
 }
 
-/// Whether the daemon has failed, and whether it is down. `leads_since` is when the present run began.
+/// Whether the daemon has failed, and whether it is down. `leads_since` is when the present run
+/// began.
 fn verdict(now: i64, leads_since: Option<i64>, last: Option<Past>) -> (bool, bool) {
     let Some(Past { began, ended, end }) = last else { return (false, false) };
     let has_crashed = !matches!(end, End::Terminated | End::Stopped);

@@ -1,9 +1,10 @@
-//! Monitoring tells the truth: after each step of a random history, `status` agrees with what the jobs have logged.
-//! A history is that of an hourly job (`step`, `model`), of a nightly job, or of a daemon.
+//! Monitoring tells the truth: after each step of a random history, `status` agrees with what the
+//! jobs have logged. A history is that of an hourly job (`step`, `model`), of a nightly job, or of
+//! a daemon.
 //!
-//! `REDLOCK_TRIALS=300` is the long run; add `--nocapture` to see how often each kind of end occurred. A failure names
-//! its history, which `REDLOCK_HISTORY=N` repeats alone. `SEED` gives other histories. Without the call of
-//! `record_start` in `src/run/mod.rs` the test must fail.
+//! `REDLOCK_TRIALS=300` is the long run; add `--nocapture` to see how often each kind of end
+//! occurred. A failure names its history, which `REDLOCK_HISTORY=N` repeats alone. `SEED` gives
+//! other histories. Without the call of `record_start` in `src/run/mod.rs` the test must fail.
 
 mod daemon;
 mod model;
@@ -36,8 +37,14 @@ fn monitoring_agrees_with_the_jobs_own_log() {
         });
     });
     let fates = fates.into_inner().expect("no panic");
-    println!("{count} histories, {} steps, no disagreement: {fates:#?}", fates.values().sum::<u32>());
-    assert!(count < 300 || Fate::ALL.iter().all(|fate| fates.contains_key(&format!("hourly: {fate:?}"))));
+    println!(
+        "{count} histories, {} steps, no disagreement: {fates:#?}",
+        fates.values().sum::<u32>()
+    );
+    assert!(
+        count < 300
+            || Fate::ALL.iter().all(|fate| fates.contains_key(&format!("hourly: {fate:?}")))
+    );
     assert!(count < 300 || fates.values().all(|times| *times >= 30));
 }
 
@@ -56,7 +63,8 @@ fn history(seed: u32, number: u32) -> Vec<String> {
     )
 }
 
-/// Each step is an hour of a job that runs hourly. The histories take turns: one node or three, with ticks or without.
+/// Each step is an hour of a job that runs hourly. The histories take turns: one node or three,
+/// with ticks or without.
 fn hourly(seed: u32, number: u32) -> Vec<Fate> {
     let mut random = Rng::new(seed.into(), number.into());
     let (nodes, has_ticks) =

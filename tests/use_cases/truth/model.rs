@@ -1,4 +1,5 @@
-//! What monitoring must say, from the jobs' log and from what was done to them. It knows nothing of the records.
+//! What monitoring must say, from the jobs' log and from what was done to them. It knows nothing of
+//! the records.
 
 use serde_json::Value;
 
@@ -55,9 +56,11 @@ impl Truth {
             (Fate::TimedOut, Some(_), true) => ("timed out".into(), Some(124)),
             (Fate::Stopped, Some((_, status)), true) => ("stopped".into(), Some(status)),
             (Fate::Signalled, Some((_, status)), true) => ("interrupted".into(), Some(status)),
-            (Fate::Succeeds | Fate::Fails | Fate::Crashes | Fate::Hangs, Some((result, status)), false) => {
-                (result, Some(status))
-            }
+            (
+                Fate::Succeeds | Fate::Fails | Fate::Crashes | Fate::Hangs,
+                Some((result, status)),
+                false,
+            ) => (result, Some(status)),
             _ => panic!("the job's log does not fit what was done to it: {}", self.story),
         };
         let is_cut_short = self.has_ticks && got_term;
@@ -75,7 +78,8 @@ impl Truth {
             !last.is_some_and(|run| run.hour == self.hour && run.exit_status.is_some())
         } else {
             // All that is known is when a run should have ended.
-            self.has_ticks && last.is_some_and(|run| run.hour < self.hour && run.exit_status.is_none())
+            self.has_ticks
+                && last.is_some_and(|run| run.hour < self.hour && run.exit_status.is_none())
         };
         self.compare_all(fleet, false, is_overdue);
     }
@@ -89,12 +93,24 @@ impl Truth {
         let (status, history) = fleet.status(&["--history"]);
         let shown: Vec<_> = history.lines().filter_map(|line| line.split('\t').next()).collect();
         let results: Vec<_> = self.runs.iter().map(|run| run.result.as_str()).collect();
-        assert_eq!((status, shown), (self.runs.is_empty().into(), results), "--history: {}", story());
+        assert_eq!(
+            (status, shown),
+            (self.runs.is_empty().into(), results),
+            "--history: {}",
+            story()
+        );
 
         let (_, json) = fleet.status(&["--history", "--json"]);
-        let json: Vec<Value> = json.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-        let hours: Vec<_> = json.iter().filter_map(|run| run["note"].as_str()?.parse::<u32>().ok()).collect();
-        assert_eq!(hours, self.runs.iter().map(|run| run.hour).collect::<Vec<_>>(), "--json: {}", story());
+        let json: Vec<Value> =
+            json.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+        let hours: Vec<_> =
+            json.iter().filter_map(|run| run["note"].as_str()?.parse::<u32>().ok()).collect();
+        assert_eq!(
+            hours,
+            self.runs.iter().map(|run| run.hour).collect::<Vec<_>>(),
+            "--json: {}",
+            story()
+        );
 
         let failure = self.runs.first().filter(|run| run.is_failure);
         let (status, report) = fleet.status(&["--failed"]);
@@ -115,12 +131,19 @@ impl Truth {
             (gauge("held").or(Some(0.0)), Some(is_held.into())),
             (gauge("failed"), self.runs.first().map(|run| run.is_failure.into())),
             (gauge("overdue").or(Some(0.0)), Some(is_overdue.into())),
-            (gauge("last_run_exit_status"), self.runs.iter().find_map(|run| run.exit_status).map(f64::from)),
+            (
+                gauge("last_run_exit_status"),
+                self.runs.iter().find_map(|run| run.exit_status).map(f64::from),
+            ),
             (
                 gauge("last_success_timestamp_seconds").map(|seconds| (seconds * 1000.0).round()),
                 success.and_then(|at| json[at]["ended"].as_f64()),
             ),
         ];
-        assert!(expected.iter().all(|(shown, real)| shown == real), "{expected:?}\n{metrics}{}", story());
+        assert!(
+            expected.iter().all(|(shown, real)| shown == real),
+            "{expected:?}\n{metrics}{}",
+            story()
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Random weeks of a job with `--schedule '0 3 * * *'`: missing commands, runs by hand, and long gaps.
+//! Random weeks of a job with `--schedule '0 3 * * *'`: missing commands, runs by hand, and long
+//! gaps.
 
 use nix::sys::signal::Signal::{SIGTERM, SIGUSR1};
 
@@ -44,7 +45,9 @@ struct Weeks<'a> {
 }
 
 pub(super) fn history(fleet: &Fleet, random: &mut Rng, story: String) -> Vec<String> {
-    use Night::{Fails, HeldByHand, Interrupted, MissingOnAllHosts, MissingOnOneHost, NoStart, Succeeds};
+    use Night::{
+        Fails, HeldByHand, Interrupted, MissingOnAllHosts, MissingOnOneHost, NoStart, Succeeds,
+    };
     let mut weeks = Weeks {
         fleet,
         story,
@@ -147,17 +150,22 @@ impl Weeks<'_> {
         };
         let last = self.runs.iter().rfind(|run| !is_excused(run));
         let failed = last.is_some_and(|(_, run)| matches!(run, Past::Failure | Past::NotStarted));
-        self.fleet.must_say(failed, self.is_overdue(), &format!("at minute {time} of {}", self.story));
+        self.fleet.must_say(
+            failed,
+            self.is_overdue(),
+            &format!("at minute {time} of {}", self.story),
+        );
     }
 
-    /// Counts the ticks that are 90 minutes old and that nothing has made up for. One of them is forgiven if any run
-    /// has ended that began at or after it.
+    /// Counts the ticks that are 90 minutes old and that nothing has made up for. One of them is
+    /// forgiven if any run has ended that began at or after it.
     fn is_overdue(&self) -> bool {
         let Some(completed) = self.completed_tick else { return false };
         let has_run_since = |tick: i64, counts: fn(Past) -> bool| {
             self.runs.iter().any(|(began, run)| *began >= tick && counts(*run))
         };
-        let ticks = (1..).map(|days| completed + days * DAY).take_while(|tick| tick + 90 < self.now);
+        let ticks =
+            (1..).map(|days| completed + days * DAY).take_while(|tick| tick + 90 < self.now);
         let open = ticks.filter(|tick| !has_run_since(*tick, |run| run == Past::OwnSuccess));
         open.enumerate().any(|(number, tick)| {
             let is_forgiven = number == 0 && has_run_since(tick, |run| run != Past::NotStarted);

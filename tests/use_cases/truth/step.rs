@@ -11,7 +11,8 @@ use crate::support::wait::SOON;
 use crate::support::{Process, Running, wait_until};
 use crate::use_cases::fleet::Fleet;
 
-/// Arguments: the hour; `now` or `later`; how it ends, which is a status or a signal. Later is at TERM or USR1.
+/// Arguments: the hour; `now` or `later`; how it ends, which is a status or a signal. Later is at
+/// TERM or USR1.
 const JOB: &str = r#"
 hour=$1 how=$3
 end() {
@@ -92,7 +93,8 @@ impl Step {
             Fate::Hangs => random.one_of(&["0", "3"]),
             _ => random.one_of(&["0", "0", "3", "SIGTERM"]),
         };
-        let lasts = !matches!(fate, Fate::Succeeds | Fate::Fails | Fate::Crashes) || random.chance(50);
+        let lasts =
+            !matches!(fate, Fate::Succeeds | Fate::Fails | Fate::Crashes) || random.chance(50);
         let node = random.one_of(&[0, 1, 2]);
         let outage = match random.number(0..4) {
             _ if nodes == 1 || matches!(fate, Fate::Missed | Fate::Hangs) => None,
@@ -151,7 +153,8 @@ impl Step {
     /// Gives the run time to record its start. If it does not, that is for the comparison to find.
     fn await_start(&self, fleet: &Fleet) {
         let (note, began) = (format!(r#""note":"{}""#, self.hour), Instant::now());
-        let needed = fleet.nodes.len() - usize::from(matches!(self.outage, Some(Outage::Throughout(_))));
+        let needed =
+            fleet.nodes.len() - usize::from(matches!(self.outage, Some(Outage::Throughout(_))));
         wait_until("the start is recorded", SOON, || {
             let runs = fleet.nodes.iter().filter_map(|node| node.redis.get("job:runs"));
             runs.filter(|runs| runs.contains(&note)).count() >= needed

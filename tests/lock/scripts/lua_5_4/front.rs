@@ -28,10 +28,14 @@ impl Front {
     pub(super) fn of(server: &Server) -> Option<Self> {
         let mut command = Command::new(downloads::lua_5_4()?);
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lock/scripts/lua_5_4/front.lua"));
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Lua");
+        let mut process =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("Lua");
         let (input, output) = process.stdin.take().zip(process.stdout.take()).expect("pipes");
-        let lua =
-            Arc::new(Mutex::new(Lua { input, output: BufReader::new(output), broken_rules: Vec::new() }));
+        let lua = Arc::new(Mutex::new(Lua {
+            input,
+            output: BufReader::new(output),
+            broken_rules: Vec::new(),
+        }));
         let socket = server.dir().join("front.sock");
         let (listener, redis, shared) =
             (UnixListener::bind(&socket).expect("a socket"), server.socket(), lua.clone());
@@ -58,7 +62,8 @@ impl Drop for Front {
 }
 
 fn serve(mut client: &UnixStream, redis: &Path, lua: &Mutex<Lua>) -> io::Result<()> {
-    let (mut requests, mut redis) = (BufReader::new(client), BufReader::new(UnixStream::connect(redis)?));
+    let (mut requests, mut redis) =
+        (BufReader::new(client), BufReader::new(UnixStream::connect(redis)?));
     loop {
         let request = read_value(&mut requests)?;
         let reply = if is_called(&request, "EVAL") {

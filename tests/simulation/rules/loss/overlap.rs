@@ -10,11 +10,13 @@ use std::time::Duration;
 /// The case that the manual admits, or what has gone wrong.
 type Explanation = Result<Excuse, &'static str>;
 
-/// The first grant after a loss that has got past an old holder. It decides, because later calls cannot know better.
+/// The first grant after a loss that has got past an old holder. It decides, because later calls
+/// cannot know better.
 struct Takeover<'a> {
     loss: &'a Loss,
     history: &'a History,
-    /// The forgotten holder, and the call that had taken its lock. They differ for a nested run or a step.
+    /// The forgotten holder, and the call that had taken its lock. They differ for a nested run or
+    /// a step.
     old: ProcessId,
     owner: ProcessId,
     taker: ProcessId,
@@ -24,7 +26,8 @@ struct Takeover<'a> {
 }
 
 impl Loss {
-    /// Why the process `new` has held the lock beside `old`. `None` unless a loss lies between their grants.
+    /// Why the process `new` has held the lock beside `old`. `None` unless a loss lies between
+    /// their grants.
     pub(in crate::rules) fn explain(
         &self,
         history: &History,
@@ -35,7 +38,8 @@ impl Loss {
         let new_owner = history.owner(new);
         let since = self.granted(history, old);
         let granted = self.granted(history, new_owner);
-        let revives = |it: &Restart| granted < it.at && it.holders.contains(&history.holds[&new_owner].token);
+        let revives =
+            |it: &Restart| granted < it.at && it.holders.contains(&history.holds[&new_owner].token);
         if self.restarts_in(since, self.granted(history, new)).any(revives) {
             return Some(Ok(Excuse::SnapshotRevives));
         }
@@ -57,10 +61,12 @@ impl Loss {
 }
 
 impl Takeover<'_> {
-    /// `None` unless a delay for the old holder was stored `since` its grant, and has protected it until its end.
+    /// `None` unless a delay for the old holder was stored `since` its grant, and has protected it
+    /// until its end.
     fn after_a_delay(&self, since: BootTime) -> Option<Explanation> {
         let is_for_old = |delay: &&Delay| {
-            (since..=self.at).contains(&delay.from) && self.history.is_shown_as(self.old, &delay.word)
+            (since..=self.at).contains(&delay.from)
+                && self.history.is_shown_as(self.old, &delay.word)
         };
         let mut delays = self.loss.delays.iter().filter(is_for_old);
         let first = delays.clone().next()?;
@@ -102,12 +108,16 @@ impl Takeover<'_> {
 
     /// Whether `process` has seen the old holder by that `time`.
     fn knows(&self, process: ProcessId, time: BootTime) -> bool {
-        [self.owner, self.old].iter().any(|holder| self.loss.has_shown(self.history, process, *holder, time))
+        [self.owner, self.old]
+            .iter()
+            .any(|holder| self.loss.has_shown(self.history, process, *holder, time))
     }
 
-    /// A waiter that has given up since does not count, nor does a run with `--token`, which never waits.
+    /// A waiter that has given up since does not count, nor does a run with `--token`, which never
+    /// waits.
     fn has_an_informed_waiter_asked_first(&self) -> bool {
-        let after_the_loss = || self.loss.refusals.iter().filter(|refusal| refusal.at >= self.restart.at);
+        let after_the_loss =
+            || self.loss.refusals.iter().filter(|refusal| refusal.at >= self.restart.at);
         let of_taker = after_the_loss().find(|refusal| refusal.process == self.taker);
         let taker_asked = of_taker.map_or(self.at, |refusal| refusal.at.min(self.at));
         after_the_loss().any(|refusal| {
