@@ -84,7 +84,7 @@ fn loss_is_reported(seed: u64, number: u64) -> bool {
         Loss::Restarted(_) => server.kill(),
     }
     let cut_all = |server: &Server| {
-        drop(server.redis.try_query::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]))
+        drop(server.redis.try_query::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]));
     };
     if cut == Cut::WithTheLoss {
         cut_all(&server);

@@ -71,7 +71,7 @@ fn a_failing_minority_does_not_affect_the_run() {
                 Fault::Stopped => server.pause(),
                 Fault::Trickling => proxy.set(Mode::Trickle(Duration::from_millis(200))),
                 Fault::WrongPassword => {
-                    server.redis.send(&["CONFIG", "SET", "requirepass", "S3cret"])
+                    server.redis.send(&["CONFIG", "SET", "requirepass", "S3cret"]);
                 }
             }
         }

@@ -66,7 +66,7 @@ fn parse_use_tree(
             }
             "self" if !path.is_empty() => {}
             word if word.chars().all(|c| c.is_alphanumeric() || c == '_') => {
-                path.push(word.to_owned())
+                path.push(word.to_owned());
             }
             _ => {}
         }

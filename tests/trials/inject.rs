@@ -48,7 +48,7 @@ impl Progress {
         match action {
             Action::Signal(who, signal) => fixture.signal(who, signal),
             Action::Network(mode) => {
-                fixture.proxy.as_ref().expect("planned with a proxy").set(mode)
+                fixture.proxy.as_ref().expect("planned with a proxy").set(mode);
             }
             Action::RedisStop => {
                 fixture.server.pause();

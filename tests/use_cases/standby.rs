@@ -72,7 +72,7 @@ fn an_orderly_hand_over_is_green_throughout() {
             current = hand_over(&fleet, current, |old| old.run.signal(signal));
         }
         current = hand_over(&fleet, current, |_| {
-            fleet.run(&["stop", KEY]).finish().any_output().expect_status(0)
+            fleet.run(&["stop", KEY]).finish().any_output().expect_status(0);
         });
         fleet.is_green();
         assert_eq!(

@@ -60,7 +60,7 @@ impl Shutdown {
             match must_end {
                 EndScope::Tree => self.terminate(),
                 EndScope::Group | EndScope::Leader => {
-                    self.signal_rest_of_group(self.plan.policy.term_signal)
+                    self.signal_rest_of_group(self.plan.policy.term_signal);
                 }
             }
         }

@@ -80,7 +80,11 @@ impl Connection {
     fn leave_failed_server(&mut self, fault: Fault) -> Fault {
         let node = self.location.endpoint().to_string();
         self.location.switch_to_next_fallback();
-        self.wants_subscription &= !matches!(&self.phase, Phase::Session(session) if session.awaits(&Pending::Subscription));
+        if let Phase::Session(session) = &self.phase
+            && session.awaits(&Pending::Subscription)
+        {
+            self.wants_subscription = false;
+        }
         Fault { node, ..fault }
     }
 

@@ -249,7 +249,10 @@ impl RenewerThread {
             self.nodes_without_lock.contains(&index)
         });
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
-        let restored = |index: &usize| matches!(&round.answers[*index], Some(Ok(answer)) if answer.reply != Repaired::NotOurs);
+        let restored = |index: &usize| match &round.answers[*index] {
+            Some(Ok(answer)) => answer.reply != Repaired::NotOurs,
+            _ => false,
+        };
         if self.nodes_without_lock.iter().any(restored) {
             self.start_recorder.schedule_resend();
         }

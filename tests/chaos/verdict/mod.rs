@@ -93,7 +93,7 @@ impl Verdict {
         match excuse {
             Some(excuse) => self.count(Section::Excuses, format!("{rule}: {excuse}"), 1),
             None => {
-                self.violations.push(Violation { what: format!("{rule}: {details}"), from, until })
+                self.violations.push(Violation { what: format!("{rule}: {details}"), from, until });
             }
         }
     }

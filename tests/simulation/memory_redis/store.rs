@@ -117,7 +117,7 @@ impl Store {
         let (clock, now) = (self.clock, self.millis());
         match name {
             "RPUSH" | "LPUSH" => {
-                drop(self.data.entry(key.into()).or_insert(Data::List(VecDeque::new())))
+                self.data.entry(key.into()).or_insert(Data::List(VecDeque::new()));
             }
             "ZADD" => drop(self.data.entry(key.into()).or_insert(Data::Sorted(BTreeSet::new()))),
             _ => {}

@@ -129,7 +129,7 @@ impl Hosts {
             Mishap::Term => run.signal(SIGTERM),
             Mishap::HangUp => run.signal(SIGHUP),
             Mishap::Stop => {
-                Run::on(&self.server, ["stop", KEY]).finish().any_output().expect_status(0)
+                Run::on(&self.server, ["stop", KEY]).finish().any_output().expect_status(0);
             }
             Mishap::KillWrapper => run.signal(SIGKILL),
             Mishap::KillDaemon => Process::find(leader.pid).expect("the daemon").signal(SIGKILL),
