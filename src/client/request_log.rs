@@ -31,7 +31,7 @@ impl RequestLog {
             return;
         }
         if let Some(LoggedRequest { description, since }) = self.0.take() {
-            debug!("{description}: still no reply after {} ms", millis_since(since));
+            debug!("{description}: no longer awaited after {} ms", millis_since(since));
         }
         let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
         let description = format!("{}{others} to {node}", command_name(command));

@@ -80,7 +80,7 @@ impl fmt::Display for Step {
             Self::Sleep(refusal) => write!(f, "{refusal}; waiting for its release"),
             Self::GiveUpBehind(refusal) => write!(f, "{refusal}; giving up"),
             Self::BackOff(_) => {
-                write!(f, "no run has won a majority of the servers; asking again soon")
+                write!(f, "too few servers have granted it; asking again soon")
             }
             Self::AwaitRedis { fault, .. } => write!(f, "{fault}; asking again soon"),
             Self::DropDeniedKeys(fault) => write!(f, "{fault}; finding out which keys are denied"),
