@@ -156,7 +156,7 @@ fn the_signals_of_faults_are_passed_on_when_they_come_from_kill() {
 #[test]
 fn tstp_reaches_a_handler_in_an_orphaned_group() {
     let server = Server::start();
-    let job = "trap 'echo got; exit' TSTP; echo ready; while :; do sleep 0.02; done";
+    let job = "trap 'echo got; exit' TSTP; echo ready; while :; do sleep 0.05; done";
     let run = Run::of("setsid", ["redlock-run", "--key", KEY, "--", "sh", "-c", job]);
     let mut run = run.env("REDLOCK_RUN_URL", server.url()).spawn();
     run.wait_for_stdout("ready\n");

@@ -111,7 +111,7 @@ fn a_job_in_a_container_may_clean_up() {
     }
     let server = Server::start();
     let dir = JobDir::new();
-    let script = "exec 2>/dev/null; trap 'echo clean; exit 3' TERM; echo ready; while :; do sleep 0.02; done";
+    let script = "exec 2>/dev/null; trap 'echo clean; exit 3' TERM; echo ready; while :; do sleep 0.05; done";
     let mut run = spawn_as_init(&server, &dir, &[], script);
     run.wait_for_stdout("ready\n");
     process_1(&dir).signal(SIGTERM);

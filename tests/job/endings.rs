@@ -60,7 +60,7 @@ fn the_lock_is_renewed_while_a_subshell_cleans_up() {
     let server = Server::start();
     let dir = JobDir::new();
     let script = "exec 2>/dev/null; \
-                  (trap 'sleep 5; echo >clean; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & wait";
+                  (trap 'sleep 5; echo >clean; exit 0' TERM; echo ready; while :; do sleep 0.05; done) & wait";
     let mut run = start_job(&server, &dir, &["--ttl", "3s"], script);
     let leader = leader_of(&run);
     let subshell = proc::children(leader.pid).remove(0);
@@ -117,7 +117,7 @@ fn leftovers_may_clean_up_after_any_termination_signal() {
         // A command started with `&` ignores INT and QUIT and cannot trap them; env restores the
         // defaults.
         let cleanup = format!(
-            "trap \"sleep 1; echo >clean; exit 0\" {name}; echo ready; while :; do sleep 0.02; done"
+            "trap \"sleep 1; echo >clean; exit 0\" {name}; echo ready; while :; do sleep 0.05; done"
         );
         let script = format!(
             "ulimit -c 0; exec 2>/dev/null; env --default-signal sh -c '{cleanup}' & exec sleep 600"
@@ -190,7 +190,7 @@ fn the_exit_status_is_the_leaders_not_a_leftovers() {
     let server = Server::start();
     let dir = JobDir::new();
     let script = "exec 2>/dev/null; trap 'exit 3' TERM; \
-                  (trap 'sleep 1; exit 9' TERM; echo ready; while :; do sleep 0.02; done) & wait; wait";
+                  (trap 'sleep 1; exit 9' TERM; echo ready; while :; do sleep 0.05; done) & wait; wait";
     let mut run = start_job(&server, &dir, &[], script);
     run.signal(SIGTERM);
     run.finish().any_output().expect_status(3);
@@ -345,7 +345,7 @@ fn a_command_under_timeout_ends_before_the_lock_is_released() {
         [("trap \"\" TERM; sleep 0.3; echo >clean; exit", true), ("", false)]
     {
         let (server, dir) = (Server::start(), JobDir::new());
-        dir.script("job", &format!("trap '{on_term}' TERM; echo $$; while :; do sleep 0.02; done"));
+        dir.script("job", &format!("trap '{on_term}' TERM; echo $$; while :; do sleep 0.05; done"));
         let script = "timeout 1h sh job || exit 75";
         let mut run = sh(&server, &["--kill-after", "3s"], script).in_dir(dir.path()).spawn();
         let job = run.job();
@@ -373,7 +373,7 @@ fn a_clean_up_that_the_script_has_started_gets_no_second_term() {
     let (server, dir) = (Server::start(), JobDir::new());
     dir.script(
         "job",
-        "trap 'sleep 1 && echo >clean; exit' USR1; echo $$ >pid; echo ready; while :; do sleep 0.02; done",
+        "trap 'sleep 1 && echo >clean; exit' USR1; echo $$ >pid; echo ready; while :; do sleep 0.05; done",
     );
     let script = "trap 'kill -USR1 $(cat pid); exit 3' TERM; timeout 1h sh job & wait";
     let mut run = start_job(&server, &dir, &[], script);

@@ -37,7 +37,7 @@ fn tree_that_dies_on_term() -> String {
 
 /// Prints its pid. On TERM it prints "bye" and exits.
 const PRINTS_BYE_ON_TERM: &str =
-    "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
+    "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.05; done";
 
 /// A lease of 3 s has a drift of 32 ms, a margin of 75 ms and a grace period of 750 ms. So TERM
 /// comes 2143 ms and KILL 2893 ms after it was granted, and it is renewed every (3000 − 32 − 75

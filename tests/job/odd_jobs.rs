@@ -268,7 +268,7 @@ fn a_signal_ends_a_run_that_is_blocked_on_its_password_file() {
 #[test]
 fn the_signal_option_works_with_a_real_time_signal() {
     let server = Server::start();
-    let script = "trap 'echo got it; exit 0' RTMIN+3; echo $$; while :; do sleep 0.02; done";
+    let script = "trap 'echo got it; exit 0' RTMIN+3; echo $$; while :; do sleep 0.05; done";
     let args = ["--key", KEY, "--ttl", "4s", "--signal", "RTMIN+3", "--", "bash", "-c", script];
     let mut run = Run::on(&server, args).spawn();
     run.job();

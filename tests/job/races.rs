@@ -238,7 +238,7 @@ fn a_job_that_stops_itself_in_its_tstp_handler_stops_the_wrapper() {
 fn a_tstp_that_the_job_ignores_does_not_stop_the_wrapper_later() {
     let server = Server::start();
     let dir = JobDir::new();
-    let script = "trap '' TSTP; trap 'echo got usr1' USR1; echo $$; while :; do sleep 0.02; done";
+    let script = "trap '' TSTP; trap 'echo got usr1' USR1; echo $$; while :; do sleep 0.05; done";
     let mut run = sh(&server, &[], script).in_dir(dir.path()).in_own_process_group().spawn();
     let (job, wrapper) = (run.job(), run.wrapper());
     run.signal(SIGTSTP);
@@ -371,7 +371,7 @@ fn a_signal_to_the_callers_group_reaches_the_job_once() {
     let server = Server::start();
     let dir = JobDir::new();
     let script = "exec 2>/dev/null; trap 'echo term' TERM; trap 'echo end; exit 3' USR2; echo ready; \
-                  while :; do sleep 0.02; done";
+                  while :; do sleep 0.05; done";
     let args = ["redlock-run", "--key", KEY, "sh", "-c", script];
     let mut run =
         Run::of("setsid", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();

@@ -60,8 +60,8 @@ fn a_forwarded_signal_reaches_the_jobs_whole_group() {
     let server = Server::start();
     // Set the outer trap first, so that both traps exist when the subshell prints "ready".
     let script = "exec 2>/dev/null; trap 'echo outer; wait; exit 0' TERM; \
-                  (trap 'echo inner; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & \
-                  while :; do sleep 0.02; done";
+                  (trap 'echo inner; exit 0' TERM; echo ready; while :; do sleep 0.05; done) & \
+                  while :; do sleep 0.05; done";
     let mut run = sh(&server, &[], script).spawn();
     run.wait_for_stdout("ready\n");
     run.signal(SIGTERM);
@@ -71,7 +71,7 @@ fn a_forwarded_signal_reaches_the_jobs_whole_group() {
 #[test]
 fn a_job_that_outlives_a_forwarded_term_is_not_killed() {
     let server = Server::start();
-    let script = "exec 2>/dev/null; trap 'sleep 1.5; echo done; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
+    let script = "exec 2>/dev/null; trap 'sleep 1.5; echo done; exit 0' TERM; echo $$; while :; do sleep 0.05; done";
     let mut run = sh(&server, &["--kill-after", "200ms"], script).spawn();
     run.job();
     run.signal(SIGTERM);

@@ -11,7 +11,7 @@ use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Outcome, Process, Proxy, Run, Server, wait_until};
 
 /// Prints its pid. On TERM it prints "bye" and exits with 0.
-const ENDS_CLEANLY: &str = "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.02; done";
+const ENDS_CLEANLY: &str = "trap 'echo bye; exit 0' TERM; echo $$; while :; do sleep 0.05; done";
 
 /// Starts a run and waits for its job. The lease of 4 s is renewed every 0.96 s, and survives a
 /// machine stall of nearly 2 s.
@@ -40,7 +40,7 @@ fn a_deleted_key_stops_the_job() {
 }
 
 /// Notes TERM, but runs until KILL. The end of the job would cancel the look-up of the new holder.
-const OUTLASTS_THE_REPORT: &str = "trap 'echo bye' TERM; echo $$; while :; do sleep 0.02; done";
+const OUTLASTS_THE_REPORT: &str = "trap 'echo bye' TERM; echo $$; while :; do sleep 0.05; done";
 
 #[test]
 fn losing_the_lock_stops_the_job_and_spares_the_new_holder() {
@@ -105,7 +105,7 @@ fn a_job_that_ignores_term_is_killed_after_the_grace_period() {
 fn a_job_that_cleans_up_within_the_grace_period_is_not_killed() {
     let server = Server::start();
     // The grace period is a quarter of the lease, 2 s. The clean-up takes a tenth of that.
-    let script = "trap 'sleep 0.2; echo clean; exit 5' TERM; echo $$; while :; do sleep 0.02; done";
+    let script = "trap 'sleep 0.2; echo clean; exit 5' TERM; echo $$; while :; do sleep 0.05; done";
     let mut run = sh(&server, &["--ttl", "8s"], script).spawn();
     run.job();
     server.redis.send(&["DEL", KEY]);
@@ -119,7 +119,7 @@ fn a_job_that_cleans_up_within_the_grace_period_is_not_killed() {
 #[test]
 fn with_kill_after_zero_term_and_kill_come_together() {
     let server = Server::start();
-    let script = "trap 'sleep 1; echo late' TERM; echo $$; while :; do sleep 0.02; done";
+    let script = "trap 'sleep 1; echo late' TERM; echo $$; while :; do sleep 0.05; done";
     let mut run = start_job(&server, &["--kill-after", "0"], script);
     server.redis.send(&["DEL", KEY]);
     let outcome = run.finish();
@@ -131,7 +131,7 @@ fn with_kill_after_zero_term_and_kill_come_together() {
 #[test]
 fn the_signal_option_replaces_term() {
     let server = Server::start();
-    let script = "trap 'echo usr1; exit 0' USR1; echo $$; while :; do sleep 0.02; done";
+    let script = "trap 'echo usr1; exit 0' USR1; echo $$; while :; do sleep 0.05; done";
     let mut run = start_job(&server, &["--signal", "USR1"], script);
     server.redis.send(&["DEL", KEY]);
     run.finish().stdout_contains("usr1").stderr_contains("lost lock 'job'").expect_status(79);

@@ -119,7 +119,7 @@ fn command_substitution_returns_when_the_job_exits() {
 fn a_job_that_cleans_up_for_longer_than_its_ttl_keeps_its_lock() {
     let server = Server::start();
     let script =
-        "exec 2>/dev/null; trap 'sleep 5; exit 3' TERM; echo $$; while :; do sleep 0.02; done";
+        "exec 2>/dev/null; trap 'sleep 5; exit 3' TERM; echo $$; while :; do sleep 0.05; done";
     let mut run = sh(&server, &["--ttl", "3s"], script).spawn();
     let job = run.job();
     run.signal(Signal::SIGTERM);
@@ -133,7 +133,7 @@ fn a_job_that_cleans_up_for_longer_than_its_ttl_keeps_its_lock() {
 #[test]
 fn a_job_that_was_stopped_keeps_its_lock_until_its_last_process_is_gone() {
     let server = Server::start();
-    let script = "(trap 'sleep 4; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & wait";
+    let script = "(trap 'sleep 4; exit 0' TERM; echo ready; while :; do sleep 0.05; done) & wait";
     let mut run = sh(&server, &["--ttl", "3s"], script).spawn();
     run.wait_for_stdout("ready\n");
     let job = job_shells(&run.processes(), run.pid());
@@ -147,8 +147,8 @@ fn a_job_that_was_stopped_keeps_its_lock_until_its_last_process_is_gone() {
 fn a_job_that_exits_on_term_keeps_its_lock_until_its_last_process_is_gone() {
     let server = Server::start();
     let script = "exec 2>/dev/null; trap 'exit 4' TERM; \
-                  (trap 'sleep 4; exit 0' TERM; echo ready; while :; do sleep 0.02; done) & \
-                  while :; do sleep 0.02; done";
+                  (trap 'sleep 4; exit 0' TERM; echo ready; while :; do sleep 0.05; done) & \
+                  while :; do sleep 0.05; done";
     let mut run = sh(&server, &["--ttl", "3s"], script).spawn();
     run.wait_for_stdout("ready\n");
     let job = job_shells(&run.processes(), run.pid());
@@ -185,7 +185,7 @@ fn job_shells(all: &[Process], wrapper: i32) -> Vec<Process> {
 #[test]
 fn kill_after_kills_the_leftover_processes_of_a_terminated_job() {
     let server = Server::start();
-    let script = "(trap '' TERM; echo ready; while :; do sleep 0.02; done) & wait";
+    let script = "(trap '' TERM; echo ready; while :; do sleep 0.05; done) & wait";
     let mut run = sh(&server, &["--kill-after", "500ms"], script).spawn();
     run.wait_for_stdout("ready\n");
     run.signal(Signal::SIGTERM);

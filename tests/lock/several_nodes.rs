@@ -110,7 +110,7 @@ fn a_lock_that_is_gone_from_a_majority_is_lost() {
     let mut run = run_on(
         &urls(&servers),
         &["--ttl", "4s"],
-        "trap 'exit 0' TERM; echo $$; while :; do sleep 0.02; done",
+        "trap 'exit 0' TERM; echo $$; while :; do sleep 0.05; done",
     )
     .spawn();
     run.job();

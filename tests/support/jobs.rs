@@ -20,7 +20,7 @@ pub(crate) const KEY: &str = "job";
 pub(crate) const SLEEPS: &str = "echo $$; exec sleep 600";
 
 /// Prints its pid and can only be ended by SIGKILL.
-pub(crate) const IGNORES_TERM: &str = "trap '' TERM; echo $$; while :; do sleep 0.05; done";
+pub(crate) const IGNORES_TERM: &str = "trap '' TERM; echo $$; while :; do sleep 0.2; done";
 
 /// A Python job that prints how many RTMIN+5 signals it received before an RTMIN+6. Real-time
 /// signals never merge, so a signal that is forwarded twice is counted twice.
@@ -105,7 +105,7 @@ impl Gate {
 
     /// A shell command that polls until the gate is open.
     pub(crate) fn wait(&self) -> String {
-        format!("while [ ! -e '{}' ]; do sleep 0.02; done", self.file.display())
+        format!("while [ ! -e '{}' ]; do sleep 0.05; done", self.file.display())
     }
 
     /// Python code that polls until the gate is open.

@@ -29,7 +29,7 @@ static PROCESSORS: LazyLock<usize> =
     LazyLock::new(|| thread::available_parallelism().map_or(1, NonZero::get));
 
 static USUAL: Lane = Lane::new(2, 12);
-static CROWDS: Lane = Lane::new(0, 1);
+static CROWDS: Lane = Lane::new(1, 2);
 
 thread_local! {
     /// Is set once the thread may work. A further thread of a test shares its place, and has
@@ -147,8 +147,7 @@ impl Lane {
 
     fn takes_another(&self) -> bool {
         let running = self.running.load(SeqCst);
-        running < (self.fewest * *PROCESSORS).max(1)
-            || running < self.most * *PROCESSORS && has_room()
+        running < self.fewest * *PROCESSORS || running < self.most * *PROCESSORS && has_room()
     }
 }
 

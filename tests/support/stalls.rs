@@ -15,7 +15,7 @@ use nix::libc;
 
 /// The time between two probes. A shorter time would cost the tests more than a few percent of each
 /// processor.
-const INTERVAL: Duration = Duration::from_millis(25);
+const INTERVAL: Duration = Duration::from_millis(50);
 
 /// A probe that ends later than this counts as a stall. On an idle machine it takes about 1 ms.
 const TOLERATED: Duration = Duration::from_millis(5);

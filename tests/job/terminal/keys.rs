@@ -198,7 +198,7 @@ fn after_ctrl_c_the_lock_is_held_while_a_subshell_cleans_up() {
     let mut terminal = Terminal::new();
     // A command started with `&` ignores INT and cannot trap it; env restores the default.
     let cleanup =
-        "trap 'sleep 5; echo >clean; exit 0' INT; echo >ready; while :; do sleep 0.02; done";
+        "trap 'sleep 5; echo >clean; exit 0' INT; echo >ready; while :; do sleep 0.05; done";
     terminal
         .dir
         .script("job", &format!("env --default-signal sh -c \"{cleanup}\" & exec sleep 600"));
