@@ -27,7 +27,7 @@ impl Backoff {
     }
 }
 
-/// `duration` × U(0.75, 1.25).
+/// Returns a random duration between 75 % and 125 % of `duration`.
 pub fn jitter(duration: Duration) -> Duration {
     duration * 3 / 4 + random_duration_up_to(duration / 2)
 }
@@ -37,9 +37,10 @@ pub fn random_below(limit: u32) -> u32 {
     u32::try_from(Uuid::new_v4().as_u128() % u128::from(limit)).unwrap_or(0)
 }
 
-/// `duration` × U(0, 1).
+/// Returns a uniformly distributed random duration between zero and `duration`.
 pub fn random_duration_up_to(duration: Duration) -> Duration {
-    // The low half of a UUID: two fixed bits, then 62 random ones.
+    // The random bits come from the low half of a UUID. That half begins with two fixed bits, which
+    // the shift below discards. The other 62 bits are random.
     let (_, low) = Uuid::new_v4().as_u64_pair();
     #[allow(clippy::cast_precision_loss)]
     let unit = (low << 2) as f64 / u64::MAX as f64;

@@ -19,11 +19,12 @@ pub const HOST_ZONE_FILE: &str = "/etc/localtime";
 const ZONE_DATA_FOLDERS: [&str; 3] =
     ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
 
-/// The largest files of tzdata have 4 KiB, so this limit is generous.
+/// The size limit for reading a time zone file. The largest files of tzdata have 4 KiB, so this
+/// limit is generous.
 const MAX_ZONE_FILE_BYTES: u64 = 1024 * 1024;
 
-/// Converts `time`. A time outside of the calendar, which has the years −9999 to 9999, becomes the
-/// calendar's nearest end.
+/// Converts `time` to a calendar timestamp. The calendar covers the years −9999 to 9999. A time
+/// outside of that range becomes the earliest or the latest timestamp, whichever is nearer.
 fn clamped_timestamp(time: SystemTime) -> Timestamp {
     let nearest_end = if time < SystemTime::UNIX_EPOCH { Timestamp::MIN } else { Timestamp::MAX };
     Timestamp::try_from(time).unwrap_or(nearest_end)
@@ -39,7 +40,7 @@ pub fn format_utc_with_millis(time: SystemTime) -> String {
     format!("{:.3}", clamped_timestamp(time))
 }
 
-/// Reads RFC 3339.
+/// Parses an RFC 3339 timestamp. Returns `None` if `text` is not one.
 pub fn parse(text: &str) -> Option<SystemTime> {
     text.parse::<Timestamp>().ok()?.try_into().ok()
 }
@@ -53,7 +54,8 @@ pub fn local(time: SystemTime) -> ZonedDateTime {
     clamped_timestamp(time).to_zoned_datetime(ZONE.clone())
 }
 
-/// A time zone, and what another host needs to compute with it if that host has no zone data.
+/// A time zone, together with its name and its POSIX rule. The rule lets a host without zone data
+/// compute times in this zone.
 #[derive(Clone, Debug)]
 pub struct Zone {
     pub time_zone: TimeZone,
@@ -63,7 +65,8 @@ pub struct Zone {
 }
 
 impl Zone {
-    /// Reads a file of tzdata. Its last line is the rule for all times after its table.
+    /// Parses the content of a tzdata file. The file's last line becomes the zone's `rule`: that
+    /// line applies to all times after the file's table of transitions.
     pub fn from_file(name: &str, data: &[u8]) -> Option<Self> {
         let last_line =
             data.strip_suffix(b"\n").and_then(|data| data.rsplit(|byte| *byte == b'\n').next());
@@ -89,7 +92,8 @@ impl From<TimeZone> for Zone {
 /// `/dev/zero`.
 pub fn look_up_zone(value: &str) -> Option<Zone> {
     let name = value.trim_start_matches(':');
-    // An image without zone data may still name UTC.
+    // Recognise UTC without reading a file, because `TZ` may be set to UTC even in a container
+    // image that has no zone data.
     if ["UTC", "Etc/UTC"].iter().any(|utc| utc.eq_ignore_ascii_case(name)) {
         return Some(TimeZone::UTC.into());
     }
@@ -97,7 +101,8 @@ pub fn look_up_zone(value: &str) -> Option<Zone> {
     let tzdir = std::env::var_os("TZDIR").map(PathBuf::from);
     let folders: Vec<_> = tzdir.into_iter().chain(ZONE_DATA_FOLDERS.map(PathBuf::from)).collect();
     let search = |folder: &PathBuf| {
-        // A path into the zone data of another system still names a zone.
+        // `TZ` may be a path from another system, such as `/x/zoneinfo/Europe/Berlin`. The part
+        // after `zoneinfo/` is the zone's name, so look that part up in this folder.
         let file = find_file_ignoring_case(folder, name.rsplit("zoneinfo/").next()?)?;
         Zone::from_file(file.strip_prefix(folder).ok()?.to_str()?, &read_zone_file(&file).ok()?)
     };
@@ -107,7 +112,8 @@ pub fn look_up_zone(value: &str) -> Option<Zone> {
         .or_else(|| in_file(Path::new(name)))
 }
 
-/// Finds the file `Europe/Berlin` for `europe/berlin`.
+/// Finds the file `name` below `folder`, ignoring upper and lower case. For example,
+/// `europe/berlin` finds `Europe/Berlin`.
 fn find_file_ignoring_case(folder: &Path, name: &str) -> Option<PathBuf> {
     name.split('/').try_fold(folder.to_owned(), |folder, part| {
         let mut entries = folder.read_dir().ok()?.flatten();
@@ -122,7 +128,7 @@ pub fn read_zone_file(path: &Path) -> io::Result<Vec<u8>> {
         return Err(not_a_zone());
     }
     let mut data = Vec::new();
-    // Some regular files in /proc block their reader.
+    // Open the file in non-blocking mode, because reading some regular files in /proc would block.
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     let length = file.take(MAX_ZONE_FILE_BYTES).read_to_end(&mut data)?;
     if length as u64 == MAX_ZONE_FILE_BYTES { Err(not_a_zone()) } else { Ok(data) }

@@ -6,8 +6,8 @@
 //! file and writes them.
 //!
 //! No thread may exist when a process forks, so lines wait in the queue until [`start_writing`] is
-//! called. The guard is forked before that call. So the guard never has the file, and what it logs
-//! is not written.
+//! called. The guard process, which is the job's parent, is forked before that call. So the guard
+//! never opens the log file, and its log lines are not written.
 
 use crate::calendar::format_utc_with_millis;
 use crate::escape::quote;
@@ -30,46 +30,47 @@ pub const PATH_VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
 
 /// How many lines the queue holds; further lines are dropped. The queue fills up only if the file
 /// is much slower than Redis.
-const QUEUE_LENGTH: usize = 1024;
+const MAX_QUEUED_LINES: usize = 1024;
 
 /// How long one line may wait for room in a pipe.
-const WRITE_TIMEOUT_MS: u16 = 200;
+const LINE_WRITE_TIMEOUT_MS: u16 = 200;
 
-/// How long the end of the program waits for the last lines.
-const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the program waits, before it exits, for the remaining log lines to be written.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-static LOG: OnceLock<DebugLog> = OnceLock::new();
+static DEBUG_LOG: OnceLock<DebugLog> = OnceLock::new();
 
 struct DebugLog {
     /// The log file. The path is absolute, because the process of `acquire --keep-alive` leaves its
     /// working directory.
     path: PathBuf,
-    queue: SyncSender<Entry>,
-    /// The other end of the queue, which the writing thread keeps locked.
-    entries: Mutex<Receiver<Entry>>,
+    queue: SyncSender<LogQueueEntry>,
+    /// The receiving end of the queue. The writing thread keeps this mutex locked while it runs.
+    entries: Mutex<Receiver<LogQueueEntry>>,
     has_warned_of_failure: AtomicBool,
 }
 
-enum Entry {
+enum LogQueueEntry {
     Line(String),
     /// A request that the writing thread answers once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
-/// Where the lines go. Standard error is not opened again, because that fails for a socket or
-/// another user's pipe.
-enum Destination {
+/// The open output of the debug log. For the path `/dev/stderr`, the existing descriptor is used,
+/// because opening that path fails if standard error is a socket or another user's pipe.
+enum LogDestination {
     Stderr(io::Stderr),
     File(File),
 }
 
-/// Turns the log on if the variable names a file. Starts no thread, and opens nothing.
+/// Turns the debug log on if `REDLOCK_RUN_DEBUG_LOG` names a file. This function starts no thread
+/// and does not open the file yet.
 pub fn init() {
     let Some(path) = std::env::var_os(PATH_VARIABLE).filter(|path| !path.is_empty()) else {
         return;
     };
-    let (queue, entries) = sync_channel(QUEUE_LENGTH);
-    let log = LOG.get_or_init(|| DebugLog {
+    let (queue, entries) = sync_channel(MAX_QUEUED_LINES);
+    let log = DEBUG_LOG.get_or_init(|| DebugLog {
         path: std::path::absolute(&path).unwrap_or_else(|_| path.into()),
         queue,
         entries: Mutex::new(entries),
@@ -84,22 +85,25 @@ pub fn init() {
 /// not fork afterwards.
 pub fn start_writing() {
     static STARTED: Once = Once::new();
-    let Some(log) = LOG.get() else { return };
+    let Some(log) = DEBUG_LOG.get() else { return };
     STARTED.call_once(|| {
         if let Err(error) = spawn_with_signals_blocked("debug log", || log.write_entries_for_ever())
         {
-            log.warn_once(&error);
+            log.warn_once_of_write_failure(&error);
         }
     });
 }
 
-/// Writes the lines so far, and leaves no thread behind. For a long sleep that comes before a fork.
+/// Writes the queued log lines in a temporary thread, and waits for that thread to end, so that the
+/// process can still fork. Call this before a long sleep that precedes a fork.
 pub fn write_before_fork() {
-    // Where threads need a seccomp filter, the job would inherit it.
-    let Some(log) = LOG.get().filter(|_| !threads_need_seccomp_filter()) else { return };
+    // In some containers, starting a thread installs a seccomp filter (see `threads.rs`). The job
+    // would inherit that filter, so the lines stay in the queue there.
+    let Some(log) = DEBUG_LOG.get().filter(|_| !threads_need_seccomp_filter()) else { return };
     let write_queued = || {
-        // If this fails, the lines stay in the queue, and the writing thread reports the error.
-        let (Ok(destination), Ok(entries)) = (Destination::open(&log.path), log.entries.lock())
+        // If the log cannot be opened, the lines stay in the queue. The permanent writing thread
+        // reports the error later.
+        let (Ok(destination), Ok(entries)) = (LogDestination::open(&log.path), log.entries.lock())
         else {
             return;
         };
@@ -110,7 +114,8 @@ pub fn write_before_fork() {
     }
 }
 
-/// Waits a moment until all lines are written. For the end of the program.
+/// Waits up to half a second until all queued log lines are written. The program calls this just
+/// before it exits.
 pub fn flush() {
     log::logger().flush();
 }
@@ -125,39 +130,40 @@ impl Log for DebugLog {
         if self.enabled(record.metadata()) {
             let time = format_utc_with_millis(SystemTime::now());
             let line = format!("{time} [{}] {}\n", std::process::id(), record.args());
-            let _ = self.queue.try_send(Entry::Line(line));
+            let _ = self.queue.try_send(LogQueueEntry::Line(line));
         }
     }
 
     fn flush(&self) {
         start_writing();
         let (done, is_done) = sync_channel(1);
-        if self.queue.try_send(Entry::Flush(done)).is_err()
-            || is_done.recv_timeout(FLUSH_TIMEOUT).is_err()
+        if self.queue.try_send(LogQueueEntry::Flush(done)).is_err()
+            || is_done.recv_timeout(FINAL_FLUSH_TIMEOUT).is_err()
         {
-            self.warn_once(&ErrorKind::TimedOut.into());
+            self.warn_once_of_write_failure(&ErrorKind::TimedOut.into());
         }
     }
 }
 
 impl DebugLog {
     fn write_entries_for_ever(&self) {
-        let destination =
-            Destination::open(&self.path).inspect_err(|error| self.warn_once(error)).ok();
+        let destination = LogDestination::open(&self.path)
+            .inspect_err(|error| self.warn_once_of_write_failure(error))
+            .ok();
         let Ok(entries) = self.entries.lock() else { return };
         for entry in entries.iter() {
             if let Some(Err(error)) =
                 destination.as_ref().map(|destination| destination.write(&entry))
             {
-                self.warn_once(&error);
+                self.warn_once_of_write_failure(&error);
             }
-            if let Entry::Flush(done) = entry {
+            if let LogQueueEntry::Flush(done) = entry {
                 let _ = done.try_send(());
             }
         }
     }
 
-    fn warn_once(&self, error: &io::Error) {
+    fn warn_once_of_write_failure(&self, error: &io::Error) {
         if !self.has_warned_of_failure.swap(true, Ordering::Relaxed) {
             let path = quote(self.path.as_os_str().as_bytes());
             let has_no_reader = error.raw_os_error() == Some(libc::ENXIO);
@@ -169,7 +175,7 @@ impl DebugLog {
     }
 }
 
-impl Destination {
+impl LogDestination {
     fn open(path: &Path) -> io::Result<Self> {
         if path == Path::new("/dev/stderr") {
             return Ok(Self::Stderr(io::stderr()));
@@ -186,10 +192,10 @@ impl Destination {
     }
 
     /// Writes a line with a single call, so that the lines of several processes do not mix.
-    fn write(&self, entry: &Entry) -> io::Result<()> {
-        let Entry::Line(line) = entry else { return Ok(()) };
+    fn write(&self, entry: &LogQueueEntry) -> io::Result<()> {
+        let LogQueueEntry::Line(line) = entry else { return Ok(()) };
         let mut writable = [PollFd::new(self.fd(), PollFlags::POLLOUT)];
-        if poll(&mut writable, PollTimeout::from(WRITE_TIMEOUT_MS))? == 0 {
+        if poll(&mut writable, PollTimeout::from(LINE_WRITE_TIMEOUT_MS))? == 0 {
             return Err(ErrorKind::TimedOut.into());
         }
         nix::unistd::write(self.fd(), line.as_bytes())?;

@@ -5,7 +5,7 @@
 use std::time::{Duration, SystemTime};
 
 /// The longest duration that is accepted: a thousand years, small enough to rule out overflows.
-const MAX_SECONDS: f64 = 1000.0 * 365.25 * 86_400.0;
+const MAX_DURATION_SECONDS: f64 = 1000.0 * 365.25 * 86_400.0;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
@@ -21,7 +21,7 @@ pub enum DurationError {
     TooLong,
 }
 
-/// The hint for every [`DurationError`].
+/// The hint that is printed with every [`DurationError`]. It lists the valid units.
 pub const HINT: &str = "the units are ms, s, m (minutes), h and d, as in 1m30s";
 
 /// Parses a sequence of decimal numbers, each with a unit: `ms`, `s`, `m`, `h` or `d` (or `min`,
@@ -49,8 +49,8 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     duration_from_seconds(total)
 }
 
-/// Accepts digits with at most one point, but not the other forms of an `f64` (`inf`, `1e3`,
-/// `NaN`).
+/// Parses a number that consists of digits and at most one decimal point. Rejects the other forms
+/// of an `f64` (`inf`, `1e3`, `NaN`).
 fn parse_decimal(text: &str) -> Option<f64> {
     let plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     text.parse().ok().filter(|_| plain)
@@ -71,12 +71,12 @@ fn seconds_per_unit(text: &str) -> Result<f64, DurationError> {
 fn duration_from_seconds(total: f64) -> Result<Duration, DurationError> {
     Duration::try_from_secs_f64(total)
         .ok()
-        .filter(|_| total <= MAX_SECONDS)
+        .filter(|_| total <= MAX_DURATION_SECONDS)
         .ok_or(DurationError::TooLong)
 }
 
-/// Formats a duration in its two largest units (`5m12s`, `2d3h`); with one decimal below ten
-/// seconds, and in milliseconds below one.
+/// Formats a duration in its two largest units (`5m12s`, `2d3h`). A duration below ten seconds may
+/// have one decimal (`2.5s`). A duration below one second is given in milliseconds.
 pub fn show(duration: Duration) -> String {
     let ms = duration.as_millis();
     let s = duration.as_secs();

@@ -10,11 +10,11 @@ use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::process::{Command, Stdio};
 
-/// The timeout for getent, in seconds. A connection attempt may time out earlier; its retry then
-/// uses the result.
+/// The timeout for getent(1), in seconds. A connection attempt may time out before getent has
+/// finished. The next connection attempt then uses getent's result.
 const GETENT_TIMEOUT_SECONDS: &str = "5";
 
-/// The limit on getent's output.
+/// How many bytes of getent(1)'s output are read at most.
 const MAX_GETENT_OUTPUT_BYTES: u64 = 16 * 1024;
 
 /// Resolves `host`, with getent(1) if the C library finds no address.
@@ -33,8 +33,9 @@ fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
     if host.starts_with('-') {
         return Vec::new();
     }
-    // Let timeout(1) kill getent. We cannot do so safely: the job's supervisor reaps all children,
-    // so the pid may already have been reused.
+    // Run getent under timeout(1), which kills it if it hangs. We cannot safely kill getent
+    // ourselves: the code that supervises the job reaps all child processes, so getent's pid may
+    // already have been reused.
     let mut command = Command::new("timeout");
     command.args(["-s", "KILL", GETENT_TIMEOUT_SECONDS, "getent", "ahosts", host]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -44,7 +45,8 @@ fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
         let _ = stdout.take(MAX_GETENT_OUTPUT_BYTES).read_to_end(&mut answer);
     }
     let _ = getent.wait();
-    // `127.0.0.1  STREAM web1`, then the same address for other kinds of sockets.
+    // getent prints lines such as `127.0.0.1  STREAM web1`. It repeats each address for the other
+    // kinds of sockets, so the duplicates are removed.
     let answer = String::from_utf8_lossy(&answer);
     let mut addresses: Vec<_> =
         answer.lines().filter_map(|line| line.split(' ').next()?.parse().ok()).collect();
@@ -66,7 +68,8 @@ fn restrict_to_built_in_sources() {
         fn __nss_configure_lookup(database: *const c_char, service_line: *const c_char) -> c_int;
     }
     const BUILT_IN_SOURCES: [(&CStr, &CStr); 2] = [(c"hosts", c"files dns"), (c"passwd", c"files")];
-    // Done on first use, because it reads a file and most runs need no lookup.
+    // Configure the sources at the first lookup instead of at start-up, because configuring reads a
+    // file and most runs look up no name.
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         for (database, services) in BUILT_IN_SOURCES {
@@ -77,6 +80,7 @@ fn restrict_to_built_in_sources() {
     });
 }
 
-/// Does nothing, because a dynamic binary shares its C library with the modules.
+/// Does nothing in a dynamically linked program. Such a program uses the system's C library, which
+/// can load the name service modules safely.
 #[cfg(not(all(target_env = "gnu", target_feature = "crt-static")))]
 const fn restrict_to_built_in_sources() {}

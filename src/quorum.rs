@@ -1,14 +1,14 @@
-//! When enough nodes agree.
+//! Majority arithmetic: decides whether enough Redis nodes agree.
 
-/// A majority of some nodes. Two majorities always share a node, so two holders cannot both have
-/// one.
+/// The majority rule for a given number of Redis nodes. Any two majorities share a node, so two
+/// runs cannot both hold the lock on a majority.
 #[derive(Clone, Copy, Debug)]
 pub struct Quorum {
     nodes: usize,
 }
 
 impl Quorum {
-    /// `nodes` counts all nodes, whether they can be reached or not.
+    /// Creates the majority rule for `nodes` nodes. That number includes the unreachable nodes.
     pub const fn of(nodes: usize) -> Self {
         Self { nodes }
     }
@@ -23,7 +23,7 @@ impl Quorum {
         count >= self.needed()
     }
 
-    /// Whether no majority is left without this many nodes.
+    /// Whether a majority is impossible if `count` of the nodes fail or refuse.
     pub const fn is_ruled_out_by(self, count: usize) -> bool {
         !self.is_reached_by(self.nodes.saturating_sub(count))
     }
@@ -36,12 +36,14 @@ pub struct Votes {
     pub nodes: usize,
     pub yes: usize,
     pub no: usize,
-    /// Nodes that may still vote. The rest have failed.
+    /// The number of nodes that have not answered yet and may still vote. A node that is not
+    /// counted in `yes`, `no` or `open` has failed.
     pub open: usize,
 }
 
 impl Votes {
-    /// Whether a majority voted yes; `None` while undecided.
+    /// Returns `Some(true)` if a majority voted yes, and `Some(false)` if the no votes make such a
+    /// majority impossible. Otherwise the vote is undecided, and the result is `None`.
     pub const fn outcome(self) -> Option<bool> {
         let quorum = Quorum::of(self.nodes);
         if quorum.is_reached_by(self.yes) {

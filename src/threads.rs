@@ -19,10 +19,11 @@ pub fn spawn_with_signals_blocked<T: Send + 'static>(
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
     static ONCE: Once = Once::new();
-    // The main thread gets here first, so all other threads inherit its filter.
+    // The main thread is the first to call this function. So it installs the seccomp filter, if one
+    // is needed, and all other threads inherit that filter.
     ONCE.call_once(|| {
         if clone3_is_forbidden() {
-            hide_clone3();
+            make_clone3_fail_with_enosys();
         }
     });
     let previous_mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
@@ -34,21 +35,25 @@ pub fn spawn_with_signals_blocked<T: Send + 'static>(
 /// Whether starting a thread requires the seccomp filter, which our children would inherit.
 pub fn threads_need_seccomp_filter() -> bool {
     let is_refused = |error: io::Error| error.raw_os_error() == Some(libc::EPERM);
-    // Try to start a thread, because an older C library does not use clone3.
+    // A forbidden clone3 matters only if the C library uses it, and an older C library does not. So
+    // also test whether starting a thread really fails.
     clone3_is_forbidden() && Builder::new().spawn(|| {}).is_err_and(is_refused)
 }
 
-/// Makes an invalid clone3 call, which fails with EPERM only if a filter blocks it.
+/// Whether a seccomp filter forbids the clone3 system call. The test is an invalid clone3 call,
+/// which fails with EPERM only if a filter blocks it.
 fn clone3_is_forbidden() -> bool {
     let nothing = std::ptr::null::<libc::c_void>();
     // SAFETY: without arguments clone3 fails, and nothing is read or written.
     unsafe { libc::syscall(libc::SYS_clone3, nothing, 0) == -1 && Errno::last() == Errno::EPERM }
 }
 
-/// Makes clone3 fail with ENOSYS in this thread and those it starts: if two filters return an
-/// errno, the newer one wins. Errors are ignored here, since starting the thread then fails anyway.
+/// Installs a seccomp filter that makes clone3 fail with ENOSYS, in this thread and in the threads
+/// that it starts. The new filter overrides the container's EPERM, because the newer of two filters
+/// decides the errno. A failure to install the filter is ignored, because starting the thread then
+/// fails and reports an error.
 #[expect(clippy::cast_possible_truncation, reason = "all of these numbers are small")]
-fn hide_clone3() {
+fn make_clone3_fail_with_enosys() {
     const LOAD_SYSCALL_NUMBER: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
     const SKIP_UNLESS_EQUAL: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
     const RETURN_ACTION: u16 = (libc::BPF_RET | libc::BPF_K) as u16;

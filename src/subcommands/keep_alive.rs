@@ -19,18 +19,20 @@ use std::time::Duration;
 const CANNOT_WATCH_MESSAGE: &str = "cannot watch the process of --pid";
 
 pub(super) struct KeepAlive {
-    /// The lease to renew, unless `--ttl` is shorter.
+    /// The length of each lease that the background process renews. If `--ttl` is shorter, `--ttl`
+    /// is used instead.
     pub(super) lease: Duration,
     background: Background,
-    /// The process of `--pid`.
+    /// The process that `--pid` names. The lock is renewed only while this process lives.
     owner: Option<WatchedProcess>,
     /// Becomes readable when the process of `--pid` exits.
     owner_exit: Option<OwnedFd>,
 }
 
 impl KeepAlive {
-    /// `None` if no option asks for renewals. Otherwise this forks, and returns only in the
-    /// background process. There must be no other thread.
+    /// Prepares the renewals that `--keep-alive` or `--pid` asks for, or returns `None` if neither
+    /// option is given. With either option, this function forks and returns only in the background
+    /// process. No other thread may exist when it is called.
     pub(super) fn prepare(args: &AcquireArgs, names: &LockNames) -> Result<Option<Self>> {
         let option = match args.pid {
             Some(_) => "--pid",
@@ -49,8 +51,8 @@ impl KeepAlive {
         Ok(Some(Self { lease, background, owner, owner_exit }))
     }
 
-    /// With `--pid`: a descriptor that is readable when `signals` is, or once the process has
-    /// exited.
+    /// Returns a file descriptor that becomes readable when a signal arrives on `signals`, or when
+    /// the process named by `--pid` exits. Returns `None` without `--pid`.
     pub(super) fn signal_or_exit_fd(&self, signals: BorrowedFd<'_>) -> Result<Option<OwnedFd>> {
         let combine_with_signals = |exit: &OwnedFd| {
             let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
@@ -62,13 +64,14 @@ impl KeepAlive {
         self.owner_exit.as_ref().map(combine_with_signals).transpose().context(CANNOT_WATCH_MESSAGE)
     }
 
-    /// The number that `--pid` gave, if that process has exited.
-    pub(super) fn exited_owner(&self) -> Option<i32> {
+    /// Returns the pid that was given with `--pid`, if that process has exited.
+    pub(super) fn owner_pid_if_exited(&self) -> Option<i32> {
         self.owner.as_ref().filter(|owner| owner.has_exited()).map(WatchedProcess::pid)
     }
 
-    /// Lets the caller go on, and renews the lock until it is gone, `--ttl` is over, or
-    /// `redis.signals` is readable.
+    /// Lets the foreground `acquire` process exit, so that the user's script continues, and then
+    /// keeps renewing the lock. The renewals end when the lock is gone, when `--ttl` has passed, or
+    /// when `redis.signals` becomes readable.
     pub(super) fn renew_in_background(
         self,
         mut redis: RedisAccess,
@@ -77,7 +80,8 @@ impl KeepAlive {
     ) -> Result<()> {
         flush();
         if let Err(error) = self.background.detach() {
-            // The caller does not see a success, so it will not release the lock.
+            // `acquire` is about to fail, so the user's script will not call `release`. Release the
+            // lock here.
             give_back(&mut redis.nodes, [(options.key(), held.value.token())]);
             return Err(error).context("cannot go on in the background");
         }
@@ -86,7 +90,7 @@ impl KeepAlive {
     }
 }
 
-/// The process that `--pid` names.
+/// Parses the value of `--pid`, and starts watching that process for its exit.
 fn watch_owner_process(text: &OsStr) -> Result<WatchedProcess, UserError> {
     let Some(pid) = text.to_str().and_then(|text| text.parse::<i32>().ok()).filter(|pid| *pid > 0)
     else {
@@ -109,9 +113,10 @@ fn watch_owner_process(text: &OsStr) -> Result<WatchedProcess, UserError> {
         .ok_or_else(|| config_error(format!("--pid {pid}: no such process is running")))
 }
 
-/// Fails where `option`, which asks for renewals, cannot work.
+/// Returns an error if the lock cannot be renewed in the background: with several locks, or in the
+/// first process of a container. `option` is `--keep-alive` or `--pid`, for the message.
 fn check_keep_alive_is_possible(option: &str, names: &LockNames) -> Result<(), UserError> {
-    if names.may_be_several() {
+    if names.may_name_several_locks() {
         let fact = format!("{option} cannot be combined with several locks");
         return Err(config_error(fact).hint("name one lock"));
     }

@@ -1,4 +1,5 @@
-//! `man`: the manual page, from texts and from the definition of the command line.
+//! `man`: builds the manual page from the text files in `man/` and from the definition of the
+//! command line.
 
 use crate::cli::{self, ArgumentText};
 use anyhow::{Context, Result};
@@ -23,7 +24,8 @@ const CLOSING_SECTIONS: &[(&str, &str)] = &[
     ),
 ];
 
-/// An introduction, and then a text for each subcommand under the subheading `# NAME`.
+/// The source of the manual's SUBCOMMANDS section: an introduction, and then a text for each
+/// subcommand under the subheading `# NAME`.
 const SUBCOMMANDS_TEXT: &str = include_str!("man/subcommands.txt");
 
 /// When the manual page was last changed in substance.
@@ -40,19 +42,19 @@ pub(super) fn render_man_page() -> Result<Vec<u8>> {
     // Turn off hyphenation, so that addresses and options can be copied intact.
     Roff::new().control("nh", []).control("ad", ["l"]).to_writer(&mut page)?;
     man.render_name_section(&mut page)?;
-    synopsis().to_writer(&mut page)?;
-    section("DESCRIPTION", include_str!("man/description.txt")).to_writer(&mut page)?;
-    section("EXAMPLES", include_str!("man/examples.txt")).to_writer(&mut page)?;
+    synopsis_section().to_writer(&mut page)?;
+    section_from_text("DESCRIPTION", include_str!("man/description.txt")).to_writer(&mut page)?;
+    section_from_text("EXAMPLES", include_str!("man/examples.txt")).to_writer(&mut page)?;
     options_section().to_writer(&mut page)?;
     subcommands_section()?.to_writer(&mut page)?;
     for (title, text) in CLOSING_SECTIONS {
-        section(title, text).to_writer(&mut page)?;
+        section_from_text(title, text).to_writer(&mut page)?;
     }
     Ok(wrap_long_lines(&String::from_utf8(page)?).into_bytes())
 }
 
-/// Wraps long lines at spaces, as man page tools expect. Roff requests, tags and verbatim lines
-/// stay whole.
+/// Wraps the long lines of the roff source at spaces, as man page tools expect. Roff requests, the
+/// terms of tagged paragraphs, and verbatim lines are not wrapped.
 fn wrap_long_lines(page: &str) -> String {
     const MAX_LINE_WIDTH: usize = 80;
     let mut folded = String::new();
@@ -63,7 +65,7 @@ fn wrap_long_lines(page: &str) -> String {
         while rest.len() > MAX_LINE_WIDTH
             && !line.starts_with('.')
             && !is_verbatim
-            && !is_next_line_a_tag(&folded)
+            && !is_next_line_a_paragraph_tag(&folded)
         {
             let Some(space) = rest[..MAX_LINE_WIDTH].rfind(' ').or_else(|| rest.find(' ')) else {
                 break;
@@ -81,12 +83,13 @@ fn wrap_long_lines(page: &str) -> String {
     folded
 }
 
-/// Whether the line that follows `page` is the tag of a paragraph.
-fn is_next_line_a_tag(page: &str) -> bool {
+/// Whether the next line to be appended to `page` is the term of a tagged paragraph. That is so if
+/// `page` ends with the roff request `.TP`.
+fn is_next_line_a_paragraph_tag(page: &str) -> bool {
     page.lines().next_back().is_some_and(|line| line.starts_with(".TP"))
 }
 
-fn synopsis() -> Roff {
+fn synopsis_section() -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", ["SYNOPSIS"]);
     roff.text([bold("redlock-run"), roman(" [OPTIONS] --key KEY [--] COMMAND [ARG]...")]);
@@ -110,7 +113,8 @@ fn synopsis() -> Roff {
     roff
 }
 
-/// The options of a run, in the groups that `--help` has.
+/// Builds the manual's OPTIONS section, which lists the options of a run in the same groups as
+/// `--help`.
 fn options_section() -> Roff {
     let arguments = cli::run_arguments();
     let mut groups = Vec::new();
@@ -124,7 +128,7 @@ fn options_section() -> Roff {
     for group in groups {
         roff.control("SS", [group.as_deref().unwrap_or("General")]);
         for argument in arguments.iter().filter(|argument| argument.group == *group) {
-            append_argument(&mut roff, argument);
+            append_argument_help(&mut roff, argument);
         }
     }
     roff
@@ -132,7 +136,7 @@ fn options_section() -> Roff {
 
 fn subcommands_section() -> Result<Roff> {
     let mut parts = SUBCOMMANDS_TEXT.split("\n# ");
-    let mut roff = section("SUBCOMMANDS", parts.next().unwrap_or_default());
+    let mut roff = section_from_text("SUBCOMMANDS", parts.next().unwrap_or_default());
     let texts: Vec<_> = parts.filter_map(|part| part.split_once("\n\n")).collect();
     for subcommand in cli::subcommand_texts() {
         let name = &subcommand.name;
@@ -143,7 +147,7 @@ fn subcommands_section() -> Result<Roff> {
         roff.control("SS", [format!("redlock-run {name}").as_str()]);
         append_paragraphs(&mut roff, text);
         for argument in &subcommand.arguments {
-            append_argument(&mut roff, argument);
+            append_argument_help(&mut roff, argument);
         }
         roff.control("PP", []).text([roman("Examples:")]);
         append_verbatim(&mut roff, subcommand.examples.iter().map(String::as_str));
@@ -159,19 +163,19 @@ fn subcommands_section() -> Result<Roff> {
     Ok(roff)
 }
 
-fn append_argument(roff: &mut Roff, argument: &ArgumentText) {
+fn append_argument_help(roff: &mut Roff, argument: &ArgumentText) {
     let mut tag = Vec::new();
     if !argument.names.is_empty() {
         tag.push(bold(argument.names.join(", ")));
         tag.extend(argument.value.as_ref().map(|_| roman(" ")));
     }
     tag.extend(argument.value.as_ref().map(italic));
-    // The width is given because a list before this paragraph would otherwise pass on its own
-    // width.
+    // Set the indentation to 7 explicitly. Otherwise roff would reuse the indentation of a list
+    // that comes before this paragraph.
     roff.control("TP", ["7"]).text(tag).text([roman(&argument.help)]);
 }
 
-fn section(title: &str, text: &str) -> Roff {
+fn section_from_text(title: &str, text: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", [title]);
     append_paragraphs(&mut roff, text);

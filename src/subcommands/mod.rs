@@ -29,9 +29,10 @@ use std::io::IsTerminal;
 pub fn carry_out(subcommand: &Subcommand) -> Result<ProgramExit> {
     let exit = dispatch(subcommand);
     let has_succeeded = exit.as_ref().is_ok_and(|exit| *exit == ExitStatus::Success.into());
-    // A script that works stays silent, because cron would mail the warning.
+    // Warn if a lock's name looks like a Redis URL, but only after a failure or on a terminal. A
+    // script that succeeds must print no warning, because cron would mail it.
     if !has_succeeded || std::io::stderr().is_terminal() {
-        odd_names::warn_of_url(odd_names::names_not_checked_for_urls(subcommand));
+        odd_names::warn_if_name_is_url(odd_names::names_not_checked_for_urls(subcommand));
     }
     exit
 }

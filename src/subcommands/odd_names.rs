@@ -1,4 +1,5 @@
-//! A Redis URL in the place of a lock's name, because `--url` was forgotten.
+//! Detects a Redis URL that was given as a lock's name, which happens when the user forgets
+//! `--url`.
 //!
 //! A URL is a valid name, so a subcommand must keep working for a lock that has such a name.
 
@@ -17,7 +18,8 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::os::unix::ffi::OsStrExt;
 
-/// The names that a subcommand was given, unless it looks for URLs among them itself.
+/// Returns the lock names among the subcommand's arguments that still need the general check for
+/// Redis URLs. The result is empty for a subcommand that does its own check or takes no names.
 pub(super) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString] {
     match subcommand {
         Subcommand::Release(args) => &args.keys,
@@ -33,21 +35,26 @@ pub(super) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString]
     }
 }
 
-/// Says that the first URL among `names` is not the address in use.
-pub(super) fn warn_of_url(names: &[OsString]) {
+/// If one of the lock `names` is a Redis URL, warns that it is read as a lock's name and not as the
+/// address of Redis. Only the first such URL is reported.
+pub(super) fn warn_if_name_is_url(names: &[OsString]) {
     if let Some(url) = urls_among(names).next() {
         warn_that_url_is_a_name(url);
     }
 }
 
-/// Checks the names of a subcommand that only reports. With a URL among them, its answer would seem
-/// to be about the Redis in the URL, and its output would repeat its password.
+/// Checks for Redis URLs among the lock names of a read-only subcommand. With such a name, the
+/// output would seem to be about the Redis in the URL, and would repeat the URL's password.
 ///
-/// - If a lock with that name exists, nothing happens.¶/// - If none exists and the URL has a
-///   password, that is an error.¶/// - If none exists and the URL has no password, a warning is
-///   printed, because a free lock of `--no-trace` leaves nothing by which it is known.¶/// - If
-///   Redis does not tell, a warning is printed; the subcommand then meets the same fault.
-pub(super) fn refuse_unknown_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
+/// - If a lock with that name exists, the name is accepted.
+/// - If no such lock exists and the URL has a password, an error is returned.
+/// - If no such lock exists and the URL has no password, only a warning is printed. The name may
+///   still be right, because a free lock of `--no-trace` leaves nothing in Redis.
+/// - If the lookup fails, a warning is printed. The subcommand then meets the same failure.
+pub(super) fn refuse_urls_that_name_no_lock(
+    names: &[OsString],
+    nodes: &mut Nodes,
+) -> Result<(), UserError> {
     for url in urls_among(names) {
         match lock_exists(url, nodes) {
             Ok(true) => {}
@@ -60,13 +67,15 @@ pub(super) fn refuse_unknown_urls(names: &[OsString], nodes: &mut Nodes) -> Resu
     Ok(())
 }
 
-/// Checks the names of a subcommand that takes locks. With a URL among them, it would report
-/// success on the wrong Redis, and store the password there.
+/// Checks for Redis URLs among the lock names of a subcommand that takes locks. With such a name,
+/// the subcommand would report success on the wrong Redis, and store the URL's password there.
 ///
-/// - A URL with a password is an error, unless Redis confirms that a lock with that name
-///   exists.¶/// - A URL without a password gets a warning on a terminal. A script that works stays
-///   silent, because cron would mail the warning.
-pub(super) fn refuse_to_take_urls(names: &[OsString], nodes: &mut Nodes) -> Result<(), UserError> {
+/// - A URL with a password is an error, unless Redis confirms that a lock with that name exists.
+/// - A URL without a password causes a warning, but only on a terminal, because cron would mail it.
+pub(super) fn refuse_to_take_locks_named_by_urls(
+    names: &[OsString],
+    nodes: &mut Nodes,
+) -> Result<(), UserError> {
     for url in urls_among(names).filter(|url| has_password(url)) {
         match lock_exists(url, nodes) {
             Ok(true) => {}
@@ -106,8 +115,9 @@ fn url_as_name_error(url: &[u8], why: &str) -> UserError {
     usage(format!("{}, and {why}", url_as_name_message(url))).hint(URL_NEEDS_OPTION)
 }
 
-/// The names that are Redis URLs, and not patterns. `redis://*` is a pattern for locks that are
-/// named after servers, but a password may contain a `*` too.
+/// Returns those of `names` that are Redis URLs and not patterns. A name such as `redis://*` is a
+/// pattern for locks that are named after servers. A `*` inside a URL's password does not make the
+/// URL a pattern.
 fn urls_among(names: &[OsString]) -> impl Iterator<Item = &[u8]> {
     let is_pattern = |name: &[u8]| without_password(name).contains(&b'*');
     names

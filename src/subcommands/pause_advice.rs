@@ -1,4 +1,5 @@
-//! What `pause` says of a holder that will not simply finish, and what the user can type about it.
+//! The advice that `pause` prints when a lock's holder will not finish soon by itself, including
+//! the commands with which the user can end that holder.
 
 use crate::duration::show;
 use crate::key::Key;
@@ -6,7 +7,8 @@ use crate::messages::{self, hint, key_as_shell_argument};
 use crate::protocol::Occupancy;
 use crate::stored::{Occupant, holders_token};
 
-/// Why the wait will be long, with a hint. `None` for a job that ends by itself.
+/// Returns a message, with a hint, that explains why `pause` will wait long for this lock. Returns
+/// `None` if the holder is a job that ends by itself.
 pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<String> {
     let hint_for_other_terminal = |why: &str, command: &str| {
         hint(&format!(
@@ -39,11 +41,12 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
     }
 }
 
-/// The hint after the wait has timed out.
+/// Returns advice on how to get past this lock's holder, after `pause` has given up waiting for it.
 pub(super) fn advice_after_timeout(key: &Key, occupancy: &Occupancy) -> Option<String> {
     let key = key_as_shell_argument(key);
     match &occupancy.occupant {
-        // Without a waiting pause, a standby would take over.
+        // The daemon must be stopped while a pause is waiting. Otherwise a standby on another host
+        // would take the lock over.
         Occupant::Run(run) if run.standby => Some(format!(
             "pause again, and terminate the daemon while that pause waits: redlock-run stop {key}"
         )),
@@ -58,8 +61,9 @@ pub(super) fn advice_after_timeout(key: &Key, occupancy: &Occupancy) -> Option<S
     }
 }
 
-/// Whether `acquire` holds the lock. Once `release` has left the lock to the runs that use its
-/// token, the lock ends with those runs.
+/// Whether the lock is held by `acquire` and has not been released. The result is false for a
+/// pause. It is also false if `release` was called while runs still use the token, because the lock
+/// then ends with those runs.
 fn is_held_by_acquire(occupancy: &Occupancy) -> bool {
     matches!(occupancy.occupant, Occupant::Acquire(_))
         && !occupancy.occupant.is_pause()

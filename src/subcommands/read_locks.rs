@@ -1,5 +1,5 @@
-//! The one way in which subcommands read locks. A lock that cannot be read does not hide the
-//! others, so each subcommand decides for itself what such a lock means.
+//! Reads the state of locks for all subcommands. Each lock gets its own result, so one unreadable
+//! lock does not hide the others. Each subcommand decides how to treat an unreadable lock.
 
 use crate::client::{BATCH, Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
@@ -7,8 +7,9 @@ use crate::key::Key;
 use crate::lock::inspect_many;
 use crate::protocol::{KeyState, Reading, RunsToRead};
 
-/// What to read if only the holder matters.
-pub(super) const HOLDER_ONLY: Reading<'static> =
+/// Selects only a lock's own key for reading, without its side keys. This is enough to learn who
+/// holds the lock.
+pub(super) const READ_HOLDER_ONLY: Reading<'static> =
     Reading { side_keys: &[], runs: RunsToRead::Newest };
 
 /// A key, with its state or with the reason why that is unknown.
@@ -17,7 +18,8 @@ pub(super) struct LockReadResult {
     pub(super) state: Result<KeyState, Fault>,
 }
 
-/// Reads each of `keys` once, in their order. No request lasts beyond `limit`.
+/// Reads the state of each of `keys` once, and returns the results in the same order. No request
+/// lasts beyond the deadline `limit`.
 pub(super) fn read_locks(
     nodes: &mut Nodes,
     keys: &[Key],
@@ -36,7 +38,9 @@ pub(super) fn read_locks(
 }
 
 impl LockReadResult {
-    /// The state, or a fault for a message that would not name the lock otherwise.
+    /// Returns the lock's state, or the error that prevented reading it. If the error is that the
+    /// servers disagree, the lock's name is added to the error's text, which would otherwise lack
+    /// it.
     pub(super) fn into_state(self) -> Result<KeyState, Fault> {
         self.state.map_err(|fault| match fault.kind {
             FaultKind::Tie => Fault { text: format!("lock {}: {}", self.key, fault.text), ..fault },

@@ -18,14 +18,14 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// How long to retry while Redis is unreachable. Unlike a run's lock, what these subcommands leave
-/// may stay for hours.
-pub(super) const OUTAGE_RETRY_TIME: Duration = Duration::from_secs(10);
+/// How long a subcommand keeps retrying, in total, while Redis is unreachable. Retrying matters
+/// because a lock or pause that a subcommand leaves behind may stay for hours, unlike a run's lock.
+pub(super) const TOTAL_RETRY_TIME_IN_OUTAGE: Duration = Duration::from_secs(10);
 
 pub(super) struct RedisAccess<'a> {
     pub(super) nodes: Nodes,
-    /// Interrupts a wait on HUP, INT, QUIT or TERM, unless the caller ignores that signal, as
-    /// nohup(1) does.
+    /// A descriptor that becomes readable on HUP, INT, QUIT or TERM, and so interrupts a wait. A
+    /// signal that was ignored when this process started, as under nohup(1), stays ignored.
     pub(super) signals: BorrowedFd<'a>,
     pub(super) default_url: bool,
 }
@@ -55,7 +55,8 @@ impl RedisAccess<'_> {
             .map_or_else(|| messages::report_fatal_fault(&fault, default_url), ProgramExit::Signal))
     }
 
-    /// Repeats `step` while it fails with a temporary fault, and begins no try after `until`.
+    /// Calls `step` again and again while it fails with a temporary error. No new attempt starts
+    /// after the time `until`.
     pub(super) fn retrying<T>(
         &mut self,
         until: BootTime,
@@ -65,7 +66,7 @@ impl RedisAccess<'_> {
     }
 
     /// The state of each of `keys`. Fails unless all of them can be read by `until`.
-    pub(super) fn read_all(
+    pub(super) fn read_all_locks(
         &mut self,
         keys: &[Key],
         reading: Reading<'_>,
@@ -86,16 +87,17 @@ impl RedisAccess<'_> {
     }
 }
 
-/// The first step of every subcommand that talks to Redis. Afterwards all addresses of one cluster
-/// count as one node.
+/// Prepares the connections to Redis; every subcommand that uses Redis calls this first. Starts the
+/// debug log's writer, and merges all addresses that belong to one cluster into one node.
 pub(super) fn connect(nodes: &mut Nodes, interrupt: &mut dyn Interrupt) -> Result<(), Fault> {
     debug_log::start_writing();
     Ok(nodes.merge_clusters(interrupt)?)
 }
 
-/// Fails if a node has missed a request that all must get. `consequence` says what that may lead
-/// to.
-pub(super) fn fail_if_nodes_missed(
+/// Returns an error if a request that must reach every node has failed on some. `nodes` lists those
+/// nodes with their errors. `consequence` tells the user what may follow, such as "a pause may
+/// remain".
+pub(super) fn fail_if_nodes_missed_request(
     nodes: Vec<(usize, Fault)>,
     consequence: &str,
 ) -> Result<(), Fault> {

@@ -1,10 +1,11 @@
-//! Results, on standard output.
+//! Writes the results of subcommands to standard output.
 
 use crate::child::inherited::was_closed;
 use anyhow::{Context, Result};
 use std::io::{ErrorKind, Write};
 
-/// Ignores a broken pipe: the reader, such as head(1), wants no more output.
+/// Writes `text` to standard output. A broken pipe is not an error, because it only means that the
+/// reader, such as head(1), wants no more output.
 pub(super) fn print(text: &[u8]) -> Result<()> {
     match write(text) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),

@@ -2,14 +2,15 @@
 //! server that issues them.
 
 use super::cycle::ask_node;
-use super::{CheckReport, Grade};
+use super::{CheckReport, FindingSeverity};
 use crate::client::{Nodes, TIME};
 use crate::clock::BootTime;
 use crate::duration::show;
 use std::time::Duration;
 
-/// Synchronised clocks are much closer than this, and a server takes longer to lose its data and
-/// come back.
+/// The largest difference between two servers' clocks that causes no warning. Synchronised clocks
+/// are much closer than this. A smaller difference cannot make fencing tokens go backwards, because
+/// a server takes longer than this to lose its data and come back.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(1);
 
 /// Warns if the clocks of the nodes at these `indexes` differ by more than the round trips can
@@ -20,7 +21,8 @@ pub(super) fn compare_server_clocks(
     report: &mut CheckReport,
 ) {
     let began = BootTime::now();
-    // For each node, the earliest and the latest time that its clock can have shown when we began.
+    // Each reading holds a node's index, and a lower and an upper bound for what that node's clock
+    // showed at the moment `began`. The bounds differ by the request's round trip.
     let mut readings = Vec::new();
     for &index in indexes {
         let asked = BootTime::now().after(began);
@@ -44,7 +46,7 @@ pub(super) fn compare_server_clocks(
             show(apart)
         );
         report.add_finding(
-            Grade::Warn,
+            FindingSeverity::Warn,
             "clock",
             text,
             "synchronise the servers' clocks, for example with NTP",

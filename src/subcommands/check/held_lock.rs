@@ -1,8 +1,8 @@
 //! Checks two things that locking itself does not need, but other features do: that commands
 //! outside a script see a held lock, and that its holder is notified of a change.
 
-use super::cycle::{TRIAL_TTL, ask_node, trial_key};
-use super::{CheckReport, Grade};
+use super::cycle::{TRIAL_LOCK_TTL, ask_node, trial_lock_key};
+use super::{CheckReport, FindingSeverity};
 use crate::client::{Fault, NoInterrupt, Nodes, sleep_until_readable};
 use crate::clock::BootTime;
 use crate::key::Key;
@@ -10,61 +10,66 @@ use crate::protocol::{Acquire, Extend, LockMode, RemainingTtl, Turn, erase};
 use crate::stored::{Holder, OuterRuns};
 use std::time::{Duration, SystemTime};
 
-/// Redis sends a notification together with its reply to the change, so this only allows for a slow
+/// How long to wait for Redis's notification that the trial lock has changed. Redis sends the
+/// notification together with its reply to the change, so this time only has to cover a slow
 /// network.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-enum Notification {
+enum NotificationTestResult {
     Received,
     /// The server or the ACL does not allow the subscription.
     Refused,
     Missing,
 }
 
-/// Reports only what is wrong with the node at `index`.
-pub(super) fn check_held_lock(
+/// Checks on the node at `index` that a held lock is visible outside of Lua scripts, and that its
+/// holder is notified of changes. Adds findings only for problems.
+pub(super) fn check_lock_visibility_and_notifications(
     nodes: &mut Nodes,
     index: usize,
     key: &Key,
     report: &mut CheckReport,
 ) {
-    const CONSEQUENCE: &str = "a job notices stop or a lost lock only at its next renewal";
+    const EFFECT_OF_NO_NOTIFICATIONS: &str =
+        "a job notices stop or a lost lock only at its next renewal";
     const SHORTER_TTL_HINT: &str = "keep --ttl short for jobs that must end soon";
-    match try_notification(nodes, index, &trial_key(key), report) {
-        Ok(Notification::Received) => {}
-        Ok(Notification::Refused) => {
+    match test_change_notification(nodes, index, &trial_lock_key(key), report) {
+        Ok(NotificationTestResult::Received) => {}
+        Ok(NotificationTestResult::Refused) => {
             let hint = format!(
                 "grant this user +client|tracking if the server has it; otherwise {SHORTER_TTL_HINT}"
             );
             report.add_finding(
-                Grade::CannotTell,
+                FindingSeverity::CannotTell,
                 "stop",
-                format!("CLIENT TRACKING is refused: {CONSEQUENCE}"),
+                format!("CLIENT TRACKING is refused: {EFFECT_OF_NO_NOTIFICATIONS}"),
                 &hint,
             );
         }
-        Ok(Notification::Missing) => {
-            let text =
-                format!("CLIENT TRACKING is accepted, but no notification came: {CONSEQUENCE}");
-            report.add_finding(Grade::CannotTell, "stop", text, SHORTER_TTL_HINT);
+        Ok(NotificationTestResult::Missing) => {
+            let text = format!(
+                "CLIENT TRACKING is accepted, but no notification came: {EFFECT_OF_NO_NOTIFICATIONS}"
+            );
+            report.add_finding(FindingSeverity::CannotTell, "stop", text, SHORTER_TTL_HINT);
         }
         Err(fault) => {
             let text = format!(
-                "notifications could not be tested ({}): without them, {CONSEQUENCE}",
+                "notifications could not be tested ({}): without them, {EFFECT_OF_NO_NOTIFICATIONS}",
                 fault.text
             );
-            report.add_finding(Grade::CannotTell, "stop", text, "");
+            report.add_finding(FindingSeverity::CannotTell, "stop", text, "");
         }
     }
 }
 
-/// Holds a trial lock as a run does, and deletes it over another connection.
-fn try_notification(
+/// Tests whether a lock's holder is notified of changes. Holds a trial lock as a run does, deletes
+/// the lock over another connection, and waits for Redis's notification.
+fn test_change_notification(
     nodes: &mut Nodes,
     index: usize,
     key: &Key,
     report: &mut CheckReport,
-) -> Result<Notification, Fault> {
+) -> Result<NotificationTestResult, Fault> {
     let value = Holder::new("check", "redlock-run", std::process::id(), "check", None)
         .new_attempt(SystemTime::now());
     let token = value.token();
@@ -75,7 +80,7 @@ fn try_notification(
         mode,
         token,
         value: Some(value),
-        ttl: TRIAL_TTL,
+        ttl: TRIAL_LOCK_TTL,
         outer_runs: outer_runs.clone(),
         condition: None,
         age: Duration::ZERO,
@@ -89,7 +94,7 @@ fn try_notification(
     let renewed = ask_node(
         &mut holder,
         index,
-        Extend { key, mode, token, ttl: TRIAL_TTL, outer_runs, rejoins: &[] },
+        Extend { key, mode, token, ttl: TRIAL_LOCK_TTL, outer_runs, rejoins: &[] },
     );
     ask_node(nodes, index, erase(key))?;
     renewed?;
@@ -97,12 +102,12 @@ fn try_notification(
     loop {
         let subscriptions = holder.subscriptions();
         if subscriptions.was_notified {
-            return Ok(Notification::Received);
+            return Ok(NotificationTestResult::Received);
         } else if subscriptions.sockets.is_empty() {
-            return Ok(Notification::Refused);
+            return Ok(NotificationTestResult::Refused);
         } else if sleep_until_readable(&subscriptions.sockets, until, &mut NoInterrupt) != Ok(true)
         {
-            return Ok(Notification::Missing);
+            return Ok(NotificationTestResult::Missing);
         }
     }
 }
@@ -121,6 +126,6 @@ fn check_visible_outside_scripts(
             0 => "use an address at which all commands reach the same server",
             _ => "use database 0, because this server seems to run all scripts there",
         };
-        report.add_finding(Grade::Warn, "database", text, hint);
+        report.add_finding(FindingSeverity::Warn, "database", text, hint);
     }
 }

@@ -1,16 +1,17 @@
 //! Detects other versions of redlock-run on this host: cron may run a different one than the user's
 //! shell.
 
-use super::{CheckReport, Grade};
+use super::{CheckReport, FindingSeverity};
 use crate::escape::escape;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Where cron looks unless its crontab sets PATH.
+/// The folders in which cron looks for programs, unless the crontab sets PATH.
 const CRON_DEFAULT_PATH: [&str; 2] = ["/usr/bin", "/bin"];
 
-/// The output is limited because another program of our name may print without an end.
+/// How many bytes of the output of `redlock-run --version` are read. There is a limit because an
+/// unrelated program with the same name might print endlessly.
 const MAX_VERSION_OUTPUT_BYTES: u64 = 1024;
 
 /// Reports every other version in PATH, and which one cron would run.
@@ -29,13 +30,15 @@ pub(super) fn check_for_other_versions(report: &mut CheckReport) {
             continue;
         }
         seen.push(file);
-        let (Some(theirs), Some(version)) = (query_version(&program), query_version(&ours)) else {
+        let (Some(theirs), Some(version)) =
+            (query_program_version(&program), query_program_version(&ours))
+        else {
             continue;
         };
         if theirs != version {
             let program = escape(program.as_os_str().as_encoded_bytes());
             let text = format!("{program} is version {theirs}, and this is {version}");
-            report.add_finding(Grade::Warn, "program", text, &cron_version_hint());
+            report.add_finding(FindingSeverity::Warn, "program", text, &cron_version_hint());
         }
     }
 }
@@ -55,7 +58,7 @@ fn cron_version_hint() -> String {
 }
 
 /// Returns the version that `program --version` prints. Runs it under timeout(1), in case it hangs.
-fn query_version(program: &Path) -> Option<String> {
+fn query_program_version(program: &Path) -> Option<String> {
     let mut command = Command::new("timeout");
     command.args(["-s", "KILL", "2"]).arg(program).arg("--version").stdin(Stdio::null());
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;

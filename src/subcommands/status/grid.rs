@@ -1,13 +1,13 @@
 //! Fits a table to the terminal. If the terminal is too narrow, long names are shortened and whole
 //! columns are left out.
 
-use super::screen::{Cell, Screen, Tone, truncate_end, truncate_middle};
+use super::screen::{OutputTerminal, StyledText, TextEmphasis, truncate_end, truncate_middle};
 use unicode_width::UnicodeWidthStr;
 
-const COLUMN_GAP: usize = 2;
+const SPACES_BETWEEN_COLUMNS: usize = 2;
 
 /// How many layouts a table has, from the widest to the narrowest. Each layout is called a step.
-const LAYOUT_STEPS: usize = 6;
+const LAYOUT_COUNT: usize = 6;
 
 /// As a minimum width in [`Column::min_widths`]: the column keeps its full width at this step.
 pub(super) const FULL_WIDTH: usize = usize::MAX;
@@ -19,33 +19,33 @@ pub(super) struct Column {
     pub(super) heading: &'static str,
     /// The column's minimum width at each step. The table uses the first step that fits the
     /// terminal, and gives the remaining room to the columns that were cut.
-    pub(super) min_widths: [usize; LAYOUT_STEPS],
+    pub(super) min_widths: [usize; LAYOUT_COUNT],
     /// The column contains names, which are shortened in the middle instead of at the end.
     pub(super) has_names: bool,
 }
 
-/// The widest text that each column has had. `--watch` keeps the grid, so that its columns do not
-/// jump to and fro.
+/// The state of a table's layout: the greatest width that each column has needed so far. `--watch`
+/// keeps this state between refreshes, so that the column widths do not keep changing.
 #[derive(Default)]
-pub(super) struct Grid {
+pub(super) struct TableLayout {
     widest: Vec<usize>,
-    /// The headings above the rows that were drawn last.
+    /// The heading line that was printed last. A new heading line is printed only if it differs.
     headings: String,
 }
 
-impl Grid {
+impl TableLayout {
     /// Begins another table, with columns as wide as before.
-    pub(super) fn begin(&mut self) {
+    pub(super) fn begin_new_table(&mut self) {
         self.headings.clear();
     }
 
     /// Formats `rows`. The headings come first if these are the table's first rows, or if the
     /// column widths have changed. A column without any text is left out.
-    pub(super) fn draw<const N: usize>(
+    pub(super) fn format_rows<const N: usize>(
         &mut self,
-        screen: Screen,
+        screen: OutputTerminal,
         columns: &[Column; N],
-        rows: &[[Cell; N]],
+        rows: &[[StyledText; N]],
     ) -> String {
         self.widest.resize(N, 0);
         for (at, widest) in self.widest.iter_mut().enumerate() {
@@ -55,7 +55,7 @@ impl Grid {
             }
         }
         let widths = self.fit_column_widths(columns, screen.width);
-        let line = |row: &[Cell; N]| {
+        let line = |row: &[StyledText; N]| {
             let mut line = String::new();
             for ((cell, column), width) in
                 row.iter().zip(columns).zip(widths).filter(|(_, width)| *width != HIDDEN)
@@ -66,12 +66,13 @@ impl Grid {
                 } else {
                     truncate_end(text, width)
                 };
-                line += &screen.paint(cell.tone, &text);
-                line += &" ".repeat(width.saturating_sub(text.width()) + COLUMN_GAP);
+                line += &screen.apply_emphasis(cell.tone, &text);
+                line += &" ".repeat(width.saturating_sub(text.width()) + SPACES_BETWEEN_COLUMNS);
             }
             line.trim_end().to_owned() + "\n"
         };
-        let headings = line(&columns.each_ref().map(|column| Tone::Heading.cell(column.heading)));
+        let headings =
+            line(&columns.each_ref().map(|column| TextEmphasis::Heading.cell(column.heading)));
         let is_new = std::mem::replace(&mut self.headings, headings.clone()) != headings;
         String::from_iter(is_new.then_some(headings)) + &rows.iter().map(line).collect::<String>()
     }
@@ -82,10 +83,13 @@ impl Grid {
         };
         let total = |widths: &[usize; N]| {
             let shown = widths.iter().filter(|width| **width != HIDDEN);
-            shown.map(|width| width + COLUMN_GAP).sum::<usize>().saturating_sub(COLUMN_GAP)
+            shown
+                .map(|width| width + SPACES_BETWEEN_COLUMNS)
+                .sum::<usize>()
+                .saturating_sub(SPACES_BETWEEN_COLUMNS)
         };
-        let fitting = (0..LAYOUT_STEPS).map(at_step).find(|widths| total(widths) <= room);
-        let mut widths = fitting.unwrap_or_else(|| at_step(LAYOUT_STEPS - 1));
+        let fitting = (0..LAYOUT_COUNT).map(at_step).find(|widths| total(widths) <= room);
+        let mut widths = fitting.unwrap_or_else(|| at_step(LAYOUT_COUNT - 1));
         while total(&widths) > room
             && let Some(widest) = widths.iter_mut().max()
         {
@@ -102,7 +106,7 @@ impl Grid {
 
 #[cfg(test)]
 mod tests {
-    use super::{Column, FULL_WIDTH, Grid, HIDDEN, Screen};
+    use super::{Column, FULL_WIDTH, HIDDEN, OutputTerminal, TableLayout};
 
     const COLUMNS: [Column; 3] = [
         Column { heading: "LOCK", min_widths: [8, 8, 8, 8, 8, 5], has_names: true },
@@ -114,15 +118,16 @@ mod tests {
         Column { heading: "STATE", min_widths: [FULL_WIDTH; 6], has_names: false },
     ];
 
-    fn draw(grid: &mut Grid, width: usize, row: [&str; 3]) -> String {
-        let screen = Screen { width, height: 24, has_colour: false };
-        grid.begin();
-        grid.draw(screen, &COLUMNS, &[row.map(|text| text.to_owned().into())])
+    fn draw(grid: &mut TableLayout, width: usize, row: [&str; 3]) -> String {
+        let screen = OutputTerminal { width, height: 24, has_colour: false };
+        grid.begin_new_table();
+        grid.format_rows(screen, &COLUMNS, &[row.map(|text| text.to_owned().into())])
     }
 
     #[test]
     fn names_are_cut_and_then_whole_columns_go() {
-        let row = |width| draw(&mut Grid::default(), width, ["prod-eu-backup", "3m40s", "idle"]);
+        let row =
+            |width| draw(&mut TableLayout::default(), width, ["prod-eu-backup", "3m40s", "idle"]);
         assert_eq!(row(80), "LOCK            TOOK   STATE\nprod-eu-backup  3m40s  idle\n");
         assert_eq!(row(23), "LOCK       TOOK   STATE\nprod…ckup  3m40s  idle\n");
         assert_eq!(row(21), "LOCK            STATE\nprod-eu-backup  idle\n");
@@ -133,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_column_appears_with_its_first_text_and_never_shrinks() {
-        let mut grid = Grid::default();
+        let mut grid = TableLayout::default();
         assert_eq!(draw(&mut grid, 80, ["job", "", "idle"]), "LOCK  STATE\njob   idle\n");
         assert_eq!(
             draw(&mut grid, 80, ["job", "3m40s", "idle"]),

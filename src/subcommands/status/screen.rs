@@ -4,9 +4,9 @@ use anstyle::{AnsiColor, Style};
 use std::io::IsTerminal;
 use unicode_width::UnicodeWidthStr;
 
-/// The terminal at standard output.
+/// The size and the colour support of the terminal to which standard output is connected.
 #[derive(Clone, Copy)]
-pub(super) struct Screen {
+pub(super) struct OutputTerminal {
     pub(super) width: usize,
     pub(super) height: usize,
     pub(super) has_colour: bool,
@@ -14,37 +14,38 @@ pub(super) struct Screen {
 
 /// How much attention a text needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Tone {
+pub(super) enum TextEmphasis {
     #[default]
     Plain,
     Heading,
-    /// Somebody has intervened, or something is unusual.
+    /// Yellow text, for a state that is unusual or that somebody has caused by hand, such as a
+    /// pause.
     Notice,
-    /// Monitoring reports it.
+    /// Bold red text, for a problem that monitoring reports, such as a failed run.
     Alarm,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cell {
+pub(super) struct StyledText {
     pub(super) text: String,
-    pub(super) tone: Tone,
+    pub(super) tone: TextEmphasis,
 }
 
-impl Tone {
-    pub(super) fn cell(self, text: impl Into<String>) -> Cell {
-        Cell { text: text.into(), tone: self }
+impl TextEmphasis {
+    pub(super) fn cell(self, text: impl Into<String>) -> StyledText {
+        StyledText { text: text.into(), tone: self }
     }
 }
 
-impl From<String> for Cell {
+impl From<String> for StyledText {
     fn from(text: String) -> Self {
-        Tone::Plain.cell(text)
+        TextEmphasis::Plain.cell(text)
     }
 }
 
-impl Screen {
-    /// `None` if standard output is no terminal. A terminal that does not report its size is taken
-    /// to be unlimited.
+impl OutputTerminal {
+    /// Detects the terminal at standard output. Returns `None` if standard output is not a
+    /// terminal. A terminal that does not report its size is treated as unlimited.
     pub(super) fn detect() -> Option<Self> {
         std::io::stdout().is_terminal().then(|| {
             let size = terminal_size::terminal_size_of(std::io::stdout());
@@ -56,13 +57,13 @@ impl Screen {
         })
     }
 
-    pub(super) fn paint(self, tone: Tone, text: &str) -> String {
+    pub(super) fn apply_emphasis(self, tone: TextEmphasis, text: &str) -> String {
         let style = match tone {
             _ if !self.has_colour => Style::new(),
-            Tone::Plain => Style::new(),
-            Tone::Heading => Style::new().bold(),
-            Tone::Notice => AnsiColor::Yellow.on_default(),
-            Tone::Alarm => AnsiColor::Red.on_default().bold(),
+            TextEmphasis::Plain => Style::new(),
+            TextEmphasis::Heading => Style::new().bold(),
+            TextEmphasis::Notice => AnsiColor::Yellow.on_default(),
+            TextEmphasis::Alarm => AnsiColor::Red.on_default().bold(),
         };
         format!("{style}{text}{style:#}")
     }
@@ -76,7 +77,8 @@ pub(super) fn truncate_end(text: &str, width: usize) -> String {
     format!("{}…", prefix_within_width(text, width.saturating_sub(1)))
 }
 
-/// Cuts the middle out: names of locks and hosts often differ only at one end.
+/// Shortens `text` to `width` by replacing its middle with `…`. Both ends are kept, because the
+/// names of locks and hosts often differ only at one end.
 pub(super) fn truncate_middle(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
