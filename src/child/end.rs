@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// A command that ends because of a signal mostly does so within this time.
+/// The time within which a command usually exits after a signal has asked it to. A later exit is
+/// assumed to have another cause.
 const TYPICAL_EXIT_TIME: Duration = Duration::from_secs(10);
 
 /// How a process ended. (nix's `WaitStatus` cannot represent real-time signals.)
@@ -17,7 +18,8 @@ pub enum JobStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobEnd {
     pub reason: JobEndReason,
-    /// The leader's status. It is `None` if the leader never ran or cannot be killed.
+    /// The exit status of the job's first process. It is `None` if that process never ran or cannot
+    /// be killed.
     pub status: Option<JobStatus>,
     /// The wrapper received a signal that asked the job to terminate.
     pub wrapper_signalled: bool,
@@ -76,8 +78,8 @@ impl JobStatus {
         at_guard_death: Option<JobEndReason>,
     ) -> JobEndReason {
         match at_guard_death {
-            // The kernel sends the leader KILL when the guard dies. Any other status means that it
-            // had already ended.
+            // The kernel sends KILL to the job's first process when the guard dies. If that process
+            // has any other status, it had already ended by itself before the guard died.
             Some(JobEndReason::GuardKilled) if self != Self::Killed(libc::SIGKILL) => {
                 JobEndReason::Itself
             }

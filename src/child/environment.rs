@@ -4,24 +4,26 @@ use std::borrow::Cow;
 use std::ffi::{CStr, c_char};
 use std::io::Write;
 
-/// The job never inherits this variable from the caller, where it would be the fencing token of
-/// another lock.
+/// The name of the environment variable that holds the fencing token. An inherited value is removed
+/// from the job's environment, because it would be the token of another lock.
 const FENCING_TOKEN_VARIABLE: &[u8] = b"REDLOCK_RUN_FENCING_TOKEN";
 
-/// This variable holds the pidfd inode number of the process in `LISTEN_PID`. The job's number is
-/// unknown before the fork, so the variable is removed; libsystemd treats it as optional.
-const LISTEN_PIDFDID: &[u8] = b"LISTEN_PIDFDID";
+/// The name of systemd's variable for the pidfd inode number of the process in `LISTEN_PID`. The
+/// job's inode number is unknown before the fork, so the variable is removed from the job's
+/// environment. libsystemd treats the variable as optional.
+const LISTEN_PIDFDID_VARIABLE: &[u8] = b"LISTEN_PIDFDID";
 
-/// The digits of the largest pid, plus a NUL.
+/// The size of a buffer for any pid in decimal digits, including the final NUL.
 const MAX_PID_BYTES: usize = 11;
 
-/// Upper limit for the number of variables that a run adds.
-const MAX_ADDITIONS: usize = 16;
+/// The maximum number of variables that a run adds to the job's environment.
+const MAX_ADDED_VARIABLES: usize = 16;
 
 /// The job's environment. It is prepared before the fork and completed after it, when no memory may
 /// be allocated.
 pub(super) struct Environment {
-    /// NUL-terminated entries. An owned one is `NAME=` followed by space for the job's pid.
+    /// The NUL-terminated `NAME=value` entries. A `Cow::Owned` entry is `NAME=` followed by space
+    /// for the job's pid, which is filled in after the fork.
     entries: Vec<Cow<'static, [u8]>>,
     /// Preallocated `envp` for execve(2).
     pointers: Vec<*const c_char>,
@@ -42,9 +44,9 @@ impl Environment {
             caller.iter().any(|entry| variable_name(entry) == b"LISTEN_PID" && has_our_pid(entry));
         caller.retain(|entry| {
             variable_name(entry) != FENCING_TOKEN_VARIABLE
-                && !(is_socket_activated && variable_name(entry) == LISTEN_PIDFDID)
+                && !(is_socket_activated && variable_name(entry) == LISTEN_PIDFDID_VARIABLE)
         });
-        let room = caller.len() + MAX_ADDITIONS;
+        let room = caller.len() + MAX_ADDED_VARIABLES;
         let mut entries = Vec::with_capacity(room);
         for entry in caller {
             let with_pid = has_our_pid(entry)

@@ -1,9 +1,9 @@
-//! What a run needs of its host. Sandboxes refuse some of these system calls, so
-//! `redlock-run check` tries each of them too.
+//! Checks that the host allows the system calls that a run needs. Sandboxes refuse some of these
+//! calls, so `redlock-run check` tries each of them too.
 
 use super::message;
 use super::shared_state::SharedState;
-use super::sys::{self, Alarm};
+use super::sys::{self, BootTimeTimer};
 use crate::threads::spawn_with_signals_blocked;
 use nix::sys::eventfd::EventFd;
 use nix::sys::prctl;
@@ -12,14 +12,15 @@ use nix::sys::signalfd::SignalFd;
 use nix::unistd::{ForkResult, fork};
 use std::{fs, io};
 
-/// A step towards starting a job that the system has refused.
+/// The error for a system call that failed while a job was being prepared or started.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub struct StartError {
     what: &'static str,
     #[source]
     reason: io::Error,
-    /// What the user can do. It is set only for steps whose remedy does not depend on `reason`.
+    /// Advice for the user on how to fix the error. It is set only if the remedy is the same for
+    /// every `reason`.
     pub hint: Option<&'static str>,
 }
 
@@ -55,8 +56,8 @@ pub fn check_host_support() -> Result<(), StartError> {
     SignalFd::new(&SigSet::empty()).map_err(to_start_error("cannot receive signals"))?;
     EventFd::new().map_err(to_start_error("cannot create an eventfd"))?;
     SharedState::new(0, 0).map_err(to_start_error("cannot allocate memory"))?;
-    Alarm::new().map_err(to_start_error("cannot create a timer"))?;
-    message::channel().map_err(to_start_error("cannot create a socket"))?;
+    BootTimeTimer::new().map_err(to_start_error("cannot create a timer"))?;
+    message::channel_pair().map_err(to_start_error("cannot create a socket"))?;
     // SAFETY: the child only calls _exit(2), which is safe even if this process has threads.
     match unsafe { fork() }.map_err(to_start_error("cannot fork"))? {
         ForkResult::Child => sys::exit_now(0),

@@ -16,11 +16,12 @@ use std::sync::OnceLock;
 #[link(name = "gcc_eh")]
 unsafe extern "C" {}
 
-/// The signals whose action this program changes: it ignores SIGPIPE, and needs SIGCHLD.
-pub(super) const CHANGED_SIGNALS: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
+/// The signals whose inherited action redlock-run changes, and must restore for the job.
+/// redlock-run ignores SIGPIPE, and must not ignore SIGCHLD.
+pub(super) const SIGNALS_TO_RESTORE_FOR_JOB: [i32; 2] = [libc::SIGPIPE, libc::SIGCHLD];
 
 struct InheritedState {
-    /// Which of [`CHANGED_SIGNALS`] were ignored.
+    /// Which of [`SIGNALS_TO_RESTORE_FOR_JOB`] were ignored.
     ignored_signals: Vec<i32>,
     /// Which of the descriptors 0 to 2 were closed.
     closed_fds: Vec<i32>,
@@ -34,7 +35,7 @@ static INHERITED_STATE: OnceLock<InheritedState> = OnceLock::new();
 /// are assumed.
 pub fn record_inherited_state() {
     let state = InheritedState {
-        ignored_signals: CHANGED_SIGNALS
+        ignored_signals: SIGNALS_TO_RESTORE_FOR_JOB
             .into_iter()
             .filter(|signal| sys::is_ignored(*signal))
             .collect(),
@@ -43,13 +44,14 @@ pub fn record_inherited_state() {
         pid: std::process::id(),
     };
     sys::open_standard_descriptors();
-    // A closed pipe or connection is an error to be reported, not a reason to die.
+    // Ignore SIGPIPE, so that a write to a closed pipe or connection returns an error that can be
+    // reported, instead of killing this process.
     sys::set_ignored(libc::SIGPIPE, true);
     let _ = INHERITED_STATE.set(state);
 }
 
 pub fn was_ignored(signal: i32) -> bool {
-    if !CHANGED_SIGNALS.contains(&signal) {
+    if !SIGNALS_TO_RESTORE_FOR_JOB.contains(&signal) {
         return sys::is_ignored(signal);
     }
     INHERITED_STATE.get().is_some_and(|state| state.ignored_signals.contains(&signal))
@@ -60,7 +62,8 @@ pub fn was_closed(fd: i32) -> bool {
     INHERITED_STATE.get().is_some_and(|state| state.closed_fds.contains(&fd))
 }
 
-/// The wrapper's pid, also in the guard.
+/// Returns the pid of the wrapper process. The pid was recorded at startup, so the forked guard
+/// gets the wrapper's pid too.
 pub(super) fn wrapper_pid() -> Option<u32> {
     INHERITED_STATE.get().map(|state| state.pid)
 }

@@ -27,18 +27,20 @@ pub(super) enum JobPhase {
 #[derive(Default)]
 pub(super) struct JobState {
     pub(super) phase: JobPhase,
-    /// See [`JobEnd::wrapper_signalled`].
+    /// Whether the wrapper has received a signal that asked the job to terminate.
     pub(super) wrapper_signalled: bool,
     /// The largest part of the job that is known to have ended.
     pub(super) ended_scope: Option<EndScope>,
     /// The job was sent TERM or KILL because its lease ran out or was lost.
     pub(super) was_ended_by_lease: bool,
-    /// Why the job was told to end while it still had its lock, if it was.
+    /// The reason (time limit or forced stop) for which the job was told to end while it still had
+    /// its lock. `None` if that has not happened.
     pub(super) cutoff_trigger: Option<Trigger>,
     /// The job was sent KILL because of [`Self::cutoff_trigger`]. The wrapper waits for as long as
     /// the job survives.
     pub(super) was_killed_at_cutoff: bool,
-    /// When the wrapper learned that a process of the job was sent KILL for another reason.
+    /// When the wrapper learned that a process of the job was sent KILL, for a reason other than
+    /// the time limit or `stop --force`.
     pub(super) killed_at: Option<BootTime>,
     /// The reason for the job's end, as known when the guard died. `None` unless the guard has
     /// died.
@@ -55,42 +57,48 @@ impl JobState {
     }
 
     /// When the wrapper stops waiting for a job that survives KILL.
-    pub(super) fn gives_up_at(&self) -> BootTime {
+    pub(super) fn unkillable_deadline(&self) -> BootTime {
         self.killed_at.map_or(BootTime::NEVER, |at| at + UNKILLABLE_TIMEOUT)
     }
 
     /// Whether the leader has ended and any remaining processes are allowed to keep running.
-    pub(super) fn only_leftovers_live(&self, shared: SharedState) -> bool {
-        matches!(self.phase, JobPhase::Ended(..)) && shared.must_end() == EndScope::Leader
+    pub(super) fn leader_ended_and_rest_may_live(&self, shared: SharedState) -> bool {
+        matches!(self.phase, JobPhase::Ended(..))
+            && shared.scope_that_must_end() == EndScope::Leader
     }
 
-    /// Cancels the job if it has not started yet, and records why it ends.
+    /// Updates the job's state after the guard has died. Cancels the job if it has not started yet,
+    /// and records the reason for the job's end.
     pub(super) fn note_guard_death(&mut self, shared: SharedState) {
-        if matches!(self.phase, JobPhase::Starting | JobPhase::Running(_)) && shared.forbid_start()
+        if matches!(self.phase, JobPhase::Starting | JobPhase::Running(_))
+            && shared.try_cancel_job_start()
         {
             // If the guard had forked the job, that process died before its exec.
             self.phase = JobPhase::Failed(JobEndReason::NoGuard);
         }
         let has_ended = matches!(self.phase, JobPhase::Ended(..));
         let otherwise = if has_ended { JobEndReason::Itself } else { JobEndReason::GuardKilled };
-        self.reason_at_guard_death = Some(self.reason_so_far().unwrap_or(otherwise));
+        self.reason_at_guard_death = Some(self.termination_reason_so_far().unwrap_or(otherwise));
     }
 
-    /// Why we are ending the job. After `stop --force` the job's own status counts, as after a
-    /// plain stop.
-    fn reason_so_far(&self) -> Option<JobEndReason> {
+    /// Returns the reason for which redlock-run is ending the job: its lease or its time limit.
+    /// `stop --force` gives `None`, because the job's own exit status counts then, as after a plain
+    /// stop.
+    fn termination_reason_so_far(&self) -> Option<JobEndReason> {
         let timed_out =
             (self.cutoff_trigger == Some(Trigger::TimeLimit)).then_some(JobEndReason::TimeLimit);
         self.was_ended_by_lease.then_some(JobEndReason::Lease).or(timed_out)
     }
 
-    /// How the job ended, once it has.
+    /// Returns how the job ended, or `None` if the job is not over yet.
     pub(super) fn end_if_over(&self, shared: SharedState) -> Option<JobEnd> {
         let status = if let JobPhase::Ended(_, status) = self.phase { Some(status) } else { None };
         let reason = match self.phase {
             JobPhase::Failed(reason) => reason,
-            JobPhase::Ended(_, status) if self.ended_scope >= Some(shared.must_end()) => {
-                status.end_reason(self.reason_so_far(), self.reason_at_guard_death)
+            JobPhase::Ended(_, status)
+                if self.ended_scope >= Some(shared.scope_that_must_end()) =>
+            {
+                status.end_reason(self.termination_reason_so_far(), self.reason_at_guard_death)
             }
             _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE_TIMEOUT) => {
                 if sys::may_signal(self.pid()) {

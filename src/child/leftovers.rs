@@ -1,4 +1,5 @@
-//! How the leader ends decides what else has to end before the lock may be released:
+//! Decides which other processes must end before the lock may be released. That depends on how the
+//! leader, the job's first process, has ended:
 //!
 //! - If the leader exits, or dies of PIPE (`… | head`), its group must end only if the job was
 //!   asked to end. The group gets no signal.
@@ -15,9 +16,10 @@ use super::end::JobStatus;
 use super::shared_state::EndScope;
 use super::signals::is_termination_signal;
 
-/// What the end of the leader means for the rest of its group.
+/// What happens to the other processes in the job's process group after the job's first process has
+/// ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RestOfGroup {
+pub(super) enum RestOfGroupAction {
     MayLive,
     /// The group must end. We send no signal, because it has probably received one already.
     MustEnd,
@@ -27,45 +29,54 @@ pub(super) enum RestOfGroup {
 
 /// Decides what happens to the rest of the leader's group, by the rules in this module's
 /// documentation.
-pub(super) fn rest_of_group(
+pub(super) fn action_for_rest_of_group(
     status: JobStatus,
     leader_only_signal: Option<i32>,
     must_end: EndScope,
-) -> RestOfGroup {
+) -> RestOfGroupAction {
     match status {
-        JobStatus::Exited(_) | JobStatus::Killed(libc::SIGPIPE) => RestOfGroup::MayLive,
+        JobStatus::Exited(_) | JobStatus::Killed(libc::SIGPIPE) => RestOfGroupAction::MayLive,
         JobStatus::Killed(signal) if is_termination_signal(signal) => {
             if leader_only_signal == Some(signal) {
-                RestOfGroup::GetsSignal(signal)
+                RestOfGroupAction::GetsSignal(signal)
             } else {
-                RestOfGroup::MustEnd
+                RestOfGroupAction::MustEnd
             }
         }
         JobStatus::Killed(_) if must_end == EndScope::Leader => {
-            RestOfGroup::GetsSignal(libc::SIGTERM)
+            RestOfGroupAction::GetsSignal(libc::SIGTERM)
         }
-        JobStatus::Killed(_) => RestOfGroup::MustEnd,
+        JobStatus::Killed(_) => RestOfGroupAction::MustEnd,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::JobStatus::{Exited, Killed};
-    use super::{EndScope, RestOfGroup, rest_of_group};
+    use super::{EndScope, RestOfGroupAction, action_for_rest_of_group};
     use libc::{SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGSEGV, SIGTERM};
 
     #[test]
     fn the_leaders_end_decides_what_else_must_end() {
         for (status, leader_only_signal, must_end, rest) in [
-            (Exited(1), Some(SIGTERM), EndScope::Group, RestOfGroup::MayLive),
-            (Killed(SIGPIPE), None, EndScope::Leader, RestOfGroup::MayLive),
-            (Killed(SIGINT), None, EndScope::Leader, RestOfGroup::MustEnd),
-            (Killed(SIGTERM), Some(SIGTERM), EndScope::Group, RestOfGroup::GetsSignal(SIGTERM)),
-            (Killed(SIGTERM), Some(SIGHUP), EndScope::Group, RestOfGroup::MustEnd),
-            (Killed(SIGKILL), None, EndScope::Leader, RestOfGroup::GetsSignal(SIGTERM)),
-            (Killed(SIGSEGV), None, EndScope::Group, RestOfGroup::MustEnd),
+            (Exited(1), Some(SIGTERM), EndScope::Group, RestOfGroupAction::MayLive),
+            (Killed(SIGPIPE), None, EndScope::Leader, RestOfGroupAction::MayLive),
+            (Killed(SIGINT), None, EndScope::Leader, RestOfGroupAction::MustEnd),
+            (
+                Killed(SIGTERM),
+                Some(SIGTERM),
+                EndScope::Group,
+                RestOfGroupAction::GetsSignal(SIGTERM),
+            ),
+            (Killed(SIGTERM), Some(SIGHUP), EndScope::Group, RestOfGroupAction::MustEnd),
+            (Killed(SIGKILL), None, EndScope::Leader, RestOfGroupAction::GetsSignal(SIGTERM)),
+            (Killed(SIGSEGV), None, EndScope::Group, RestOfGroupAction::MustEnd),
         ] {
-            assert_eq!(rest_of_group(status, leader_only_signal, must_end), rest, "{status:?}");
+            assert_eq!(
+                action_for_rest_of_group(status, leader_only_signal, must_end),
+                rest,
+                "{status:?}"
+            );
         }
     }
 }

@@ -12,18 +12,19 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::mpsc::TryRecvError;
 
-/// From the wrapper to the guard.
+/// A message from the wrapper that tells the guard what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum GuardOrder {
     /// The lock was acquired: start the job.
     StartJob,
     /// The shared state has changed: read it again.
     RereadSharedState,
-    /// The run is over.
+    /// The run is over, so the guard must exit.
     Exit,
 }
 
-/// From the parent of the job, or from the job itself before it is executed, to the wrapper.
+/// A message that tells the wrapper what has happened to the job. The job's parent sends it, or the
+/// job's own process before its exec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Report {
     /// The job's first process exists and has this pid.
@@ -47,13 +48,14 @@ pub(super) enum Report {
 /// One end of a socket pair, on which `S` is sent and `R` received.
 pub(super) struct Channel<S, R>(OwnedFd, PhantomData<fn(S) -> R>);
 
-/// The wrapper's end.
-pub(super) type ChannelToParent = Channel<Order, Report>;
+/// The wrapper's end of the channel to the job's parent. It sends orders and receives reports.
+pub(super) type ChannelToParent = Channel<GuardOrder, Report>;
 
-/// The end used by the guard, and by the job until its exec.
-pub(super) type ChannelToWrapper = Channel<Report, Order>;
+/// The end of the channel that sends reports to the wrapper and receives its orders. The guard uses
+/// it, and so does the job's process until its exec.
+pub(super) type ChannelToWrapper = Channel<Report, GuardOrder>;
 
-pub(super) fn channel() -> nix::Result<(ChannelToParent, ChannelToWrapper)> {
+pub(super) fn channel_pair() -> nix::Result<(ChannelToParent, ChannelToWrapper)> {
     let (one, other) =
         socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
     Ok((Channel(one, PhantomData), Channel(other, PhantomData)))
@@ -108,11 +110,13 @@ impl<S, R> AsFd for Channel<S, R> {
 
 #[cfg(test)]
 mod tests {
-    use super::{EndScope, JobEndReason, JobStatus, Order, Report, TryRecvError, channel};
+    use super::{
+        EndScope, GuardOrder, JobEndReason, JobStatus, Report, TryRecvError, channel_pair,
+    };
 
     #[test]
     fn messages_arrive_in_order_even_after_the_sender_dies() {
-        let (ours, theirs) = channel().unwrap();
+        let (ours, theirs) = channel_pair().unwrap();
         let reports = [
             Report::Started(7),
             Report::NotRun(JobEndReason::ExecFailed(2)),
@@ -120,10 +124,10 @@ mod tests {
             Report::Ended(JobStatus::Killed(64)),
             Report::AllEnded(EndScope::Tree),
         ];
-        ours.send(Order::StartJob);
-        assert_eq!(theirs.receive(), Ok(Order::StartJob));
+        ours.send(GuardOrder::StartJob);
+        assert_eq!(theirs.receive(), Ok(GuardOrder::StartJob));
         // The guard dies before it has read this.
-        ours.send(Order::RereadSharedState);
+        ours.send(GuardOrder::RereadSharedState);
         for report in reports {
             theirs.send(report);
         }

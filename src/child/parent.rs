@@ -1,15 +1,15 @@
-//! The wrapper's view of the job's parent. That is the guard, or the wrapper itself with
-//! `--no-guard` or after the guard has died.
+//! Lets the wrapper work with the job's parent process. The parent is normally the guard. With
+//! `--no-guard`, or after the guard has died, it is the wrapper itself.
 
 use super::guard::Guard;
-use super::message::{ChannelToParent, Order};
+use super::message::{ChannelToParent, GuardOrder};
 use super::process::Process;
 use super::shutdown::Shutdown;
 use super::sys;
-use super::tree::{OtherChildren, ProcessTree, SparedProcesses};
+use super::tree::{NonJobChildren, ProcessTree, SparedProcesses};
 use nix::unistd::getpid;
 
-pub(super) enum Parent {
+pub(super) enum JobParent {
     Guard(Guard),
     Wrapper {
         shutdown: Box<Shutdown>,
@@ -19,8 +19,9 @@ pub(super) enum Parent {
     },
 }
 
-impl Parent {
-    /// Where reports about the job arrive.
+impl JobParent {
+    /// Returns the channel on which reports about the job arrive, or `None` if no such channel is
+    /// open.
     pub(super) fn channel(&self) -> Option<&ChannelToParent> {
         match self {
             Self::Guard(guard) => Some(&guard.channel),
@@ -31,7 +32,7 @@ impl Parent {
     /// Makes the guard read the shared state now, because that state has changed.
     pub(super) fn wake_guard(&self) {
         if let Self::Guard(guard) = self {
-            guard.channel.send(Order::RereadSharedState);
+            guard.channel.send(GuardOrder::RereadSharedState);
         }
     }
 
@@ -55,11 +56,11 @@ impl Parent {
         sys::reap_zombies(&[guard.pid, leader]);
     }
 
-    /// All processes of the job.
-    pub(super) fn tree(&self, leader: i32) -> ProcessTree {
+    /// Scans `/proc` and returns all processes of the job.
+    pub(super) fn scan_process_tree(&self, leader: i32) -> ProcessTree {
         match self {
-            Self::Guard(guard) => ProcessTree::find(guard.pid, leader, &OtherChildren::default()),
-            Self::Wrapper { shutdown, .. } => shutdown.tree(),
+            Self::Guard(guard) => ProcessTree::find(guard.pid, leader, &NonJobChildren::default()),
+            Self::Wrapper { shutdown, .. } => shutdown.scan_process_tree(),
         }
     }
 
@@ -68,7 +69,7 @@ impl Parent {
     /// where they could be confused with unrelated orphans.
     pub(super) fn kill_job_for_late_guard(&self, leader: i32, guard_hangs: bool) {
         let Self::Guard(guard) = self else { return };
-        let tree = self.tree(leader);
+        let tree = self.scan_process_tree(leader);
         tree.send_signal(libc::SIGKILL, None, SparedProcesses::None);
         if guard_hangs || tree.count_living_except(leader) == 0 {
             sys::send_signal(guard.pid, libc::SIGKILL);

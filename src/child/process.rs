@@ -11,12 +11,12 @@ use std::time::Duration;
 /// The delay before the environment of a process that is inside execve(2) is read again.
 const ENVIRONMENT_RETRY_DELAY: Duration = Duration::from_micros(100);
 
-/// How often the environment of a process is read at most.
+/// The maximum number of attempts to read the environment of a process.
 const MAX_ENVIRONMENT_READS: u32 = 20;
 
-/// How many empty or truncated reads of an environment it takes to accept the result. An exec can
-/// cut a single read short.
-const MAX_INCOMPLETE_READS: u32 = 8;
+/// The number of empty or truncated reads of a process's environment after which the search in it
+/// gives up. One read is not enough, because an exec in that process can cut a read short.
+const MAX_INCOMPLETE_ENVIRONMENT_READS: u32 = 8;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
@@ -50,21 +50,22 @@ impl Process {
 }
 
 /// Whether this process has a thread besides the first.
-pub(super) fn has_threads() -> bool {
-    // The directory has two links, plus one per thread.
+pub(super) fn has_multiple_threads() -> bool {
+    // The link count of `/proc/self/task` is two plus the number of threads, so it is three with
+    // one thread.
     fs::metadata("/proc/self/task").is_ok_and(|tasks| tasks.nlink() > 3)
 }
 
-pub(super) fn list_all() -> Vec<Process> {
-    list_all_before(BootTime::NEVER).unwrap_or_default()
+pub(super) fn list_processes() -> Vec<Process> {
+    list_processes_before_deadline(BootTime::NEVER).unwrap_or_default()
 }
 
-/// The name of each run's guard.
+/// The process name that the guard gives itself. Guards of nested runs are recognised by it.
 pub(super) const GUARD_PROCESS_NAME: &std::ffi::CStr = c"redlock-guard";
 
-/// Lists all processes, or gives up at `limit` and returns `None`. On a busy machine, a 5 ms scan
-/// has taken 190 ms.
-pub(super) fn list_all_before(limit: BootTime) -> Option<Vec<Process>> {
+/// Lists all processes in `/proc`, or returns `None` if the scan is still going on at `limit`. The
+/// limit is needed because on a busy machine a scan that normally takes 5 ms has taken 190 ms.
+pub(super) fn list_processes_before_deadline(limit: BootTime) -> Option<Vec<Process>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok) {
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
@@ -114,15 +115,15 @@ fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
         is_dead: ended && threads <= 1,
         is_stopped: state == "T",
         start_ticks,
-        // Field 51 is the address where the environment ends, which is set last. Zombies have none
-        // either.
+        // Field 51 is the address where the environment ends. execve(2) sets it last, so 0 means
+        // that an exec is in progress. Zombies also show 0, so they are excluded.
         is_executing: !ended && fields.nth(51 - 23) == Some("0"),
         is_guard: stat[..end].ends_with(GUARD_PROCESS_NAME.to_bytes()),
     })
 }
 
 /// Whether the process was started with this environment entry (and has not overwritten it).
-pub(super) fn has_environment(pid: i32, entry: &[u8]) -> bool {
+pub(super) fn has_environment_entry(pid: i32, entry: &[u8]) -> bool {
     let mut incomplete = 0;
     for _ in 0..MAX_ENVIRONMENT_READS {
         let Ok(environment) = fs::read(format!("/proc/{pid}/environ")) else { return false };
@@ -137,7 +138,7 @@ pub(super) fn has_environment(pid: i32, entry: &[u8]) -> bool {
             continue;
         }
         incomplete += 1;
-        if incomplete == MAX_INCOMPLETE_READS {
+        if incomplete == MAX_INCOMPLETE_ENVIRONMENT_READS {
             return false;
         }
     }
@@ -154,7 +155,7 @@ pub(super) fn has_signal_handler(pid: i32, signal: i32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Process, has_environment, list_all, parse_stat};
+    use super::{Process, has_environment_entry, list_processes, parse_stat};
     use std::process::{Command, Stdio};
 
     #[test]
@@ -188,20 +189,20 @@ mod tests {
         let mut misses = 0;
         while !std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(ends) {
             looks += 1;
-            misses += u32::from(!has_environment(pid, b"MARK=ours"));
+            misses += u32::from(!has_environment_entry(pid, b"MARK=ours"));
         }
         // Allow a few misses, as the process may be descheduled inside execve(2). Without retries,
         // one read in five misses.
         assert!(misses <= looks / 50, "{misses} of {looks} looks");
         drop(child.stdin.take());
         assert!(child.wait().unwrap().code().is_some());
-        assert!(!has_environment(pid, b"MARK=ours"), "gone");
+        assert!(!has_environment_entry(pid, b"MARK=ours"), "gone");
     }
 
     #[test]
     fn this_process_is_seen() {
         let me = std::process::id().cast_signed();
-        assert!(list_all().iter().any(|process| process.pid == me && !process.is_dead));
+        assert!(list_processes().iter().any(|process| process.pid == me && !process.is_dead));
         assert!(Process::read(me).is_some() && Process::read(-1).is_none());
     }
 }

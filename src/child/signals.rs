@@ -48,7 +48,8 @@ impl Signals {
         );
         Some(ReceivedSignal {
             signal: info.ssi_signo.cast_signed(),
-            // Only the kernel can use a positive code.
+            // A positive `ssi_code` means that the kernel sent the signal, so there is no sending
+            // process.
             sender: (info.ssi_code <= 0).then_some(info.ssi_pid.cast_signed()),
             value: usize::try_from(info.ssi_ptr).ok().filter(|_| info.ssi_code == libc::SI_QUEUE),
         })
@@ -64,10 +65,12 @@ impl Signals {
         while let Some(arrived) = self.read_next() {
             match arrived.signal {
                 libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => {}
-                // The kernel queues a blocked signal even if it is ignored.
+                // Skip a signal that is set to be ignored. It arrives here anyway, because the
+                // kernel queues every blocked signal.
                 signal if was_ignored(signal) => {}
                 signal if is_stop_signal(signal) => sys::stop_with_signal(signal),
-                // SIGPIPE from our own write to a closed pipe.
+                // Skip a signal that this process caused itself, such as SIGPIPE from a write to a
+                // closed pipe.
                 _ if arrived.is_from_this_process() => {}
                 signal => return Some(signal),
             }
@@ -78,7 +81,7 @@ impl Signals {
 
 impl ReceivedSignal {
     /// Whether the kernel has sent this signal to report a change in a child of this process.
-    pub(super) fn is_about_a_child(self) -> bool {
+    pub(super) fn is_child_state_change(self) -> bool {
         self.signal == libc::SIGCHLD && self.sender.is_none()
     }
 
@@ -88,7 +91,7 @@ impl ReceivedSignal {
     }
 }
 
-/// Whether a terminal stops jobs with `signal`.
+/// Whether `signal` is one of the three with which a terminal suspends a job: TSTP, TTIN or TTOU.
 pub(super) const fn is_stop_signal(signal: i32) -> bool {
     matches!(signal, libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU)
 }

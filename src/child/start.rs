@@ -1,19 +1,19 @@
 //! Prepares a job before the lock is acquired, and starts it afterwards.
 
-use super::guard::{Guard, ReleaseLock};
+use super::guard::{Guard, ReleaseLockCallback};
 use super::host::{StartError, become_subreaper, require_proc, to_start_error};
 use super::inherited;
-use super::launch::{JobGroup, JobPlan, Policy};
-use super::message::{self, Order};
-use super::parent::Parent;
+use super::launch::{JobGroup, JobPlan, TerminationPolicy};
+use super::message::{self, GuardOrder};
+use super::parent::JobParent;
 use super::process;
-use super::shared_state::{SharedState, StartHold};
+use super::shared_state::{SharedState, StartBlocker};
 use super::shutdown::Shutdown;
 use super::signals::ReceivedSignal;
 use super::supervise::Job;
-use super::sys::{self, Alarm};
+use super::sys::{self, BootTimeTimer};
 use super::terminal::Terminal;
-use super::tree::OtherChildren;
+use super::tree::NonJobChildren;
 use nix::errno::Errno;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::{getpgrp, getpid};
@@ -24,7 +24,8 @@ pub struct PreparedJob {
     plan: JobPlan,
     guard: Option<Guard>,
     terminal: Option<Terminal>,
-    /// Children that this process had already.
+    /// The pids of the children that this process already had before it prepared the job. They do
+    /// not belong to the job.
     inherited_pids: Vec<i32>,
 }
 
@@ -34,8 +35,8 @@ impl PreparedJob {
     pub fn new(
         shared: SharedState,
         argv: &'static [CString],
-        policy: Policy,
-        release_lock: Option<ReleaseLock>,
+        policy: TerminationPolicy,
+        release_lock: Option<ReleaseLockCallback>,
     ) -> Result<Self, StartError> {
         require_proc()?;
         if inherited::was_ignored(libc::SIGCHLD) {
@@ -74,26 +75,26 @@ impl PreparedJob {
         additions: &[CString],
         early: Vec<ReceivedSignal>,
     ) -> Result<Job, StartError> {
-        let alarm = Alarm::new().map_err(to_start_error("cannot create a timer"))?;
+        let alarm = BootTimeTimer::new().map_err(to_start_error("cannot create a timer"))?;
         let plan = self.plan;
         let gets_others_orphans = !self.inherited_pids.is_empty() || getpid().as_raw() == 1;
         let marker = additions.first().filter(|_| gets_others_orphans).cloned();
         let other_children =
-            OtherChildren { inherited_pids: std::mem::take(&mut self.inherited_pids), marker };
+            NonJobChildren { inherited_pids: std::mem::take(&mut self.inherited_pids), marker };
         plan.shared.write_environment_additions(additions);
-        plan.shared.allow_start();
+        plan.shared.allow_job_start();
         if plan.group == JobGroup::Shared {
-            plan.shared.hold_start(StartHold::Wrapper);
+            plan.shared.block_job_start(StartBlocker::Wrapper);
         }
         let parent = if let Some(guard) = self.guard.take() {
-            guard.channel.send(Order::StartJob);
-            Parent::Guard(guard)
+            guard.channel.send(GuardOrder::StartJob);
+            JobParent::Guard(guard)
         } else {
             let (channel, theirs) =
-                message::channel().map_err(to_start_error("cannot create a socket"))?;
+                message::channel_pair().map_err(to_start_error("cannot create a socket"))?;
             let leader = plan.fork_job(&theirs).map_err(to_start_error("cannot fork"))?.as_raw();
             let shutdown = Box::new(Shutdown::new(plan, leader, other_children.clone()));
-            Parent::Wrapper { shutdown, job: Some(channel) }
+            JobParent::Wrapper { shutdown, job: Some(channel) }
         };
         Ok(Job::new(plan, parent, other_children, alarm, self.terminal.take(), early))
     }
@@ -104,21 +105,21 @@ impl PreparedJob {
 impl Drop for PreparedJob {
     fn drop(&mut self) {
         if let Some(guard) = self.guard.take() {
-            guard.dismiss();
+            guard.tell_to_exit();
             sys::wait_for_child(guard.pid);
         }
     }
 }
 
-/// This process's children, of which the caller may have started some:
-/// `sh -c 'sleep 5 & exec redlock-run …'`.
+/// Returns the pids of this process's children. A process can have children from before it executed
+/// redlock-run, as in `sh -c 'sleep 5 & exec redlock-run …'`.
 fn child_pids() -> Vec<i32> {
     let only_look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     if waitid(Id::All, only_look) == Err(Errno::ECHILD) {
         return Vec::new();
     }
     let me = getpid().as_raw();
-    process::list_all()
+    process::list_processes()
         .into_iter()
         .filter(|process| process.parent == me)
         .map(|process| process.pid)

@@ -46,9 +46,10 @@ impl Terminal {
     }
 }
 
-/// Whether the wrapper's `group` is orphaned, so that no shell could resume it: we have no ancestor
-/// in the same session but in another group. Unlike the kernel, we check only our own ancestors,
-/// not the parents of the group's other members.
+/// Whether the wrapper's process group `group` is orphaned, which means that no shell could resume
+/// it. A group is orphaned if we have no ancestor that is in the same session but in another group.
+/// Unlike the kernel, this function checks only our own ancestors, not the parents of the group's
+/// other members.
 pub(super) fn group_is_orphaned(group: Pid) -> bool {
     let session = getsid(None);
     // The group's leader started the session, so all ancestors are outside the session. Cron, ssh,

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering::Relaxed};
 static ARGV: AtomicPtr<*mut c_char> = AtomicPtr::new(std::ptr::null_mut());
 static ARGC: AtomicUsize = AtomicUsize::new(0);
 
-/// Records where the arguments are.
+/// Remembers the address of `main`'s arguments, so that the guard can later overwrite the command
+/// line that ps(1) shows.
 ///
 /// # Safety
 /// `count` and `arguments` must be those of C's `main`.
@@ -18,7 +19,7 @@ pub unsafe fn record_argv(count: i32, arguments: *mut *mut c_char) {
 
 /// Overwrites the arguments with `title`, or with as much of it as fits. Only for the guard, which
 /// has one thread and reads no arguments.
-pub(super) fn overwrite(title: &CStr) {
+pub(super) fn overwrite_command_line(title: &CStr) {
     let arguments = ARGV.load(Relaxed);
     let mut title = title.to_bytes().iter().copied();
     for index in 0..ARGC.load(Relaxed) {
@@ -30,8 +31,9 @@ pub(super) fn overwrite(title: &CStr) {
                 CStr::from_ptr(start).count_bytes() + 1,
             )
         };
-        // The words lie end to end. The last byte stays 0, or the kernel would show the environment
-        // as well.
+        // The arguments are adjacent in memory, so the title continues from one into the next. The
+        // last byte of the last argument must stay 0, because otherwise the kernel would show the
+        // environment as part of the command line.
         let room = word.len() - usize::from(index + 1 == ARGC.load(Relaxed));
         word[..room].fill_with(|| title.next().unwrap_or(0));
     }

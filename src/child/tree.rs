@@ -15,13 +15,14 @@ use std::collections::HashMap;
 use std::ffi::CString;
 use std::time::Duration;
 
-/// How long before the deadline the scan starts. On a busy machine it has taken 60 ms.
-const SCAN_LEAD_TIME: Duration = Duration::from_millis(250);
+/// How long before the job's KILL deadline `/proc` is scanned for the job's processes. On a busy
+/// machine the scan has taken 60 ms.
+const SCAN_TIME_BEFORE_KILL: Duration = Duration::from_millis(250);
 
 struct TreeMember {
     process: Process,
-    /// This is `None` if the system has no pidfds, or no more descriptors. Then only a direct child
-    /// can be signalled.
+    /// The pidfd through which the process is signalled. It is `None` if the system has no pidfds,
+    /// or no more descriptors. The process can then be signalled only if it is our direct child.
     pidfd: Option<PidFd>,
 }
 
@@ -49,7 +50,7 @@ impl ProcessTree {
     /// Finds the children of `parent` that are not among the `other_children`, and all their
     /// descendants. `parent` is this process or an unreaped child of it. Reaps zombies among this
     /// process's children, except `leader`.
-    pub(super) fn find(parent: i32, leader: i32, other_children: &OtherChildren) -> Self {
+    pub(super) fn find(parent: i32, leader: i32, other_children: &NonJobChildren) -> Self {
         Self::find_before(BootTime::NEVER, parent, leader, other_children).unwrap_or_default()
     }
 
@@ -58,10 +59,10 @@ impl ProcessTree {
         limit: BootTime,
         parent: i32,
         leader: i32,
-        other_children: &OtherChildren,
+        other_children: &NonJobChildren,
     ) -> Option<Self> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
-        for process in process::list_all_before(limit)? {
+        for process in process::list_processes_before_deadline(limit)? {
             children.entry(process.parent).or_default().push(process);
         }
         let mut tree = Self { parent, members: Vec::new(), has_reaped_zombie: false };
@@ -87,7 +88,9 @@ impl ProcessTree {
         Some(tree)
     }
 
-    /// Opens a pidfd for a process and adds it, if it still has the parent that was read.
+    /// Opens a pidfd for the process `found`, and adds the process to the tree. The process is read
+    /// again and skipped unless its parent still belongs to the job, because its pid may have been
+    /// reused since the scan.
     fn add_member(&mut self, found: Process, parent: Option<usize>) {
         let pidfd = PidFd::new(found.pid);
         let Some(process) = Process::read(found.pid) else { return };
@@ -96,14 +99,15 @@ impl ProcessTree {
             process.parent == parent.process.pid
                 && parent.pidfd.as_ref().is_some_and(PidFd::is_alive)
         });
-        // The job's orphans become children of `self.parent`.
+        // Also accept a process whose parent has died since the scan: it has then become a child of
+        // `self.parent`, the subreaper.
         if has_parent || process.parent == self.parent {
             self.members.push(TreeMember { process, pidfd });
         }
     }
 
-    /// Whether a process other than `leader` may remain. One that has just exited counts, since the
-    /// scan may have missed its children.
+    /// Whether the job may still have a process other than `leader`. A zombie that was reaped
+    /// during the scan also gives true, because the scan may have missed its children.
     pub(super) fn may_have_processes_besides(&self, leader: i32) -> bool {
         self.has_reaped_zombie || self.count_living_except(leader) > 0
     }
@@ -123,8 +127,11 @@ impl ProcessTree {
         except_group: Option<i32>,
         spare: SparedProcesses,
     ) {
-        let leaders =
-            if spare == SparedProcesses::NestedJobs { self.nested_leaders() } else { Vec::new() };
+        let leaders = if spare == SparedProcesses::NestedJobs {
+            self.leader_pids_of_nested_jobs()
+        } else {
+            Vec::new()
+        };
         for TreeMember { process, pidfd } in &self.members {
             let is_passed_on = leaders.contains(&process.pid) || leaders.contains(&process.group);
             if Some(process.group) == except_group
@@ -145,7 +152,7 @@ impl ProcessTree {
 
     /// Returns the living leaders of the jobs of nested runs. Each leader is its guard's oldest
     /// child; the guard's other children are orphans.
-    fn nested_leaders(&self) -> Vec<i32> {
+    fn leader_pids_of_nested_jobs(&self) -> Vec<i32> {
         let all = || self.members.iter().map(|member| &member.process);
         let leader = |guard: &Process| {
             all()
@@ -173,9 +180,9 @@ impl TreeSnapshot {
         deadline: BootTime,
         parent: i32,
         leader: i32,
-        other_children: &OtherChildren,
+        other_children: &NonJobChildren,
     ) -> BootTime {
-        let begin = deadline - SCAN_LEAD_TIME;
+        let begin = deadline - SCAN_TIME_BEFORE_KILL;
         if self.deadline != Some(deadline) {
             if BootTime::now() < begin {
                 return begin;
@@ -196,7 +203,7 @@ impl TreeSnapshot {
 
 /// Children of this process that do not belong to the job.
 #[derive(Clone, Default)]
-pub(super) struct OtherChildren {
+pub(super) struct NonJobChildren {
     /// Children that this process had before the job. We never touch them.
     pub(super) inherited_pids: Vec<i32>,
     /// An environment entry that identifies the job's processes. Set only if unrelated orphans can
@@ -204,11 +211,11 @@ pub(super) struct OtherChildren {
     pub(super) marker: Option<CString>,
 }
 
-impl OtherChildren {
+impl NonJobChildren {
     /// Whether `process`, a child of this one, belongs to the job of `leader`.
     pub(super) fn belongs_to_job(&self, process: &Process, leader: i32) -> bool {
         let has_marker =
-            |marker: &CString| process::has_environment(process.pid, marker.as_bytes());
+            |marker: &CString| process::has_environment_entry(process.pid, marker.as_bytes());
         process.pid == leader
             || !self.inherited_pids.contains(&process.pid)
                 && (process.group == leader || self.marker.as_ref().is_none_or(has_marker))

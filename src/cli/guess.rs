@@ -18,7 +18,7 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
         words.iter().skip_while(|word| *word != option).nth(1).and_then(|word| word.to_str());
     let is_attached = words.iter().all(|word| word != option);
     let known = match (option, value.filter(|value| !value.starts_with('-'))) {
-        // The options of redis-cli and of other Redis tools.
+        // These options belong to redis-cli and other Redis tools, so suggest our equivalents.
         (
             "--host" | "--port" | "--socket" | "--redis" | "--redis-url" | "--server" | "--uri",
             _,
@@ -29,7 +29,7 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
         ("-a", value) if value.is_some() || is_attached => {
             Some("did you mean --password-file FILE?")
         }
-        // The options of flock(1).
+        // These options belong to flock(1), and are not needed here.
         ("-o" | "--close", _) if subcommand.is_none() => {
             Some("leave it out: processes that outlive the command never keep the lock")
         }
@@ -42,12 +42,13 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
         {
             Some("to limit how long the command runs: --time-limit 2h")
         }
-        // The options of schedulers, other lock tools and client libraries.
+        // These options belong to schedulers, other lock tools and client libraries, so suggest our
+        // equivalents.
         ("--db" | "--database", _) => Some("did you mean --url redis://HOST:PORT/DATABASE?"),
         ("--insecure", _) => Some(
             "verification cannot be turned off: pass the server's certificate with --cacert FILE",
         ),
-        _ if subcommand.is_none() => hint_for_foreign_run_option(option),
+        _ if subcommand.is_none() => hint_for_option_of_other_tool(option),
         _ => None,
     };
     let name = option.strip_prefix("--");
@@ -64,8 +65,9 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
         .unwrap_or_else(help)
 }
 
-/// Other tools' names for the options of a run.
-fn hint_for_foreign_run_option(option: &str) -> Option<&'static str> {
+/// Returns a hint that names our equivalent if `option` is another tool's name for an option of a
+/// run, such as `--jitter` for `--splay`.
+fn hint_for_option_of_other_tool(option: &str) -> Option<&'static str> {
     Some(match option {
         "--cron" | "--crontab" => "did you mean --schedule '0 3 * * *'?",
         "--every" | "--interval" | "--period" => "did you mean --schedule, or --once-per TIME?",

@@ -2,12 +2,13 @@
 
 use clap::Arg;
 
-/// An option or a positional argument.
+/// The help text of one option or positional argument, for the man page.
 #[derive(Debug)]
 pub struct ArgumentText {
-    /// The heading under which `--help` lists it, unless that is the general one.
+    /// The heading under which `--help` lists the argument, or `None` for the default heading.
     pub group: Option<String>,
-    /// For example `-k` and `--key`. A positional argument has no names.
+    /// The spellings of the option, such as `-k` and `--key`. The list is empty for a positional
+    /// argument.
     pub names: Vec<String>,
     /// The placeholder for its value, such as `KEY`.
     pub value: Option<String>,
@@ -15,11 +16,12 @@ pub struct ArgumentText {
 }
 
 #[derive(Debug)]
-pub struct SubcommandText {
+pub struct SubcommandHelp {
     pub name: String,
-    /// Its own arguments, without the Redis options that it shares with a run.
+    /// The subcommand's own arguments, without the Redis options that it shares with a run.
     pub arguments: Vec<ArgumentText>,
-    /// Command lines, each after a shell comment.
+    /// The lines of the subcommand's examples. Each command line follows a shell comment that
+    /// explains it.
     pub examples: Vec<String>,
     /// Each exit code with its meaning.
     pub exit_codes: Vec<(String, String)>,
@@ -27,22 +29,22 @@ pub struct SubcommandText {
 
 pub fn run_arguments() -> Vec<ArgumentText> {
     let mut command = super::run_command();
-    // This adds --help and --version.
+    // Building the command makes clap add `--help` and `--version` to its arguments.
     command.build();
-    command.get_arguments().map(argument_text).collect()
+    command.get_arguments().map(help_of_argument).collect()
 }
 
-pub fn subcommand_texts() -> Vec<SubcommandText> {
+pub fn subcommand_texts() -> Vec<SubcommandHelp> {
     let all = super::command();
     let texts = all.get_subcommands().map(|subcommand| {
         let epilogue = subcommand.get_after_help().unwrap_or_default().to_string();
         let (examples, codes) = epilogue.split_once("\n\nExit codes:\n").unwrap_or_default();
         let codes = codes.lines().filter_map(|line| line.trim_start().split_once(' '));
-        SubcommandText {
+        SubcommandHelp {
             name: subcommand.get_name().to_owned(),
             arguments: subcommand
                 .get_arguments()
-                .map(argument_text)
+                .map(help_of_argument)
                 .filter(|text| text.group.is_none())
                 .collect(),
             examples: examples.lines().skip(1).map(|line| line.trim_start().to_owned()).collect(),
@@ -54,7 +56,7 @@ pub fn subcommand_texts() -> Vec<SubcommandText> {
     texts.collect()
 }
 
-fn argument_text(argument: &Arg) -> ArgumentText {
+fn help_of_argument(argument: &Arg) -> ArgumentText {
     let short = argument.get_short().map(|letter| format!("-{letter}"));
     let long = argument.get_long_and_visible_aliases().unwrap_or_default();
     let value = argument.get_value_names().and_then(<[_]>::first);

@@ -1,7 +1,7 @@
 //! Warns of `&>` in code for dash. Bash redirects the output there, but dash reads `&` and starts
 //! the job in the background, where it runs without the lock.
 
-use super::command::{base_name, look_up};
+use super::command::{base_name, find_executable};
 use crate::escape::escape;
 use crate::exit_status::{UserError, usage};
 use std::ffi::OsString;
@@ -13,7 +13,7 @@ pub(super) fn background_job_warning(command: &[OsString], program: &str) -> Opt
     let mut words = command.iter().skip_while(|word| base_name(word) != program);
     let shell = words.next()?;
     let is_at_risk = has_bash_redirection(shell_code_argument(words.map(|word| word.as_bytes()))?)
-        && look_up(shell).ok()?.canonicalize().ok()?.ends_with("dash");
+        && find_executable(shell).ok()?.canonicalize().ok()?.ends_with("dash");
     is_at_risk.then(|| {
         let shell = escape(shell.as_bytes());
         usage(format!(
@@ -23,7 +23,8 @@ pub(super) fn background_job_warning(command: &[OsString], program: &str) -> Opt
     })
 }
 
-/// The code among the `arguments` of a shell, if one of the options is `-c`.
+/// Returns the script that a shell is given with `-c` among its `arguments`, or `None` if there is
+/// no `-c`.
 fn shell_code_argument<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
     let mut has_c = false;
     loop {
@@ -31,15 +32,16 @@ fn shell_code_argument<'a>(mut arguments: impl Iterator<Item = &'a [u8]>) -> Opt
         let Some(letters) = word.strip_prefix(b"-") else { return has_c.then_some(word) };
         has_c |= letters.contains(&b'c');
         if letters.contains(&b'o') {
-            // The name of an option follows, as in `-o errexit`.
+            // Skip the value of `-o`, as in `-o errexit`, so that it is not mistaken for the
+            // script.
             arguments.next();
         }
     }
 }
 
-/// Whether `code` surely has the operator `&>`. A false warning would have cron send a mail for
-/// every run, so the search ends at a here-document, and at a substitution whose end is not
-/// obvious.
+/// Whether the shell script `code` certainly contains the operator `&>`. The result is false in
+/// case of doubt, because a false warning would make cron send a mail for every run. So the search
+/// gives up at a here-document, and at a substitution whose end is not obvious.
 fn has_bash_redirection(code: &[u8]) -> bool {
     let mut rest = code;
     let mut quote = None;
@@ -69,8 +71,9 @@ fn has_bash_redirection(code: &[u8]) -> bool {
     false
 }
 
-/// The length of `code` up to and including `end`, unless something in between could give `end`
-/// another meaning.
+/// Returns the length in bytes of the shell substitution whose body begins `code`, including the
+/// closing byte `end`. Returns `None` if the body has quotes, nesting or other syntax in which
+/// `end` might not close the substitution.
 fn length_of_plain_substitution(end: u8, code: &[u8]) -> Option<usize> {
     let inside = &code[..code.iter().position(|byte| *byte == end)?];
     let is_plain = !inside.iter().any(|byte| b"'\"`\\({#<".contains(byte))

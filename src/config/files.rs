@@ -9,11 +9,13 @@ use std::os::fd::IntoRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf, absolute};
 
-/// A larger file must be the wrong one: even a system's CA bundle is only about 250 KB.
+/// The maximum size of a settings, password or certificate file. A larger file must have been named
+/// by mistake: even a system's CA bundle is only about 250 KB.
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// The paths that name a descriptor of this process.
-const DESCRIPTOR_PATHS: [&str; 3] = ["/dev/fd", "/dev/stdin", "/proc/self/fd"];
+/// The path prefixes that refer to an open descriptor of this process. A file that is given by such
+/// a path needs its own descriptor to be reread.
+const DESCRIPTOR_PATH_PREFIXES: [&str; 3] = ["/dev/fd", "/dev/stdin", "/proc/self/fd"];
 
 /// File contents, keyed by the path as it was given.
 #[derive(Default)]
@@ -22,7 +24,8 @@ pub(super) struct FileCache(BTreeMap<PathBuf, CachedFile>);
 struct CachedFile {
     /// The path is absolute, so that it does not depend on the working directory.
     file: PathBuf,
-    /// `None` if it is not a regular file: a pipe cannot be read twice.
+    /// The file's metadata at the last read, to detect changes. It is `None` for anything but a
+    /// regular file, because a pipe cannot be read twice.
     version: Option<FileVersion>,
     text: Vec<u8>,
 }
@@ -45,9 +48,11 @@ impl FileCache {
             let mut file = absolute(name)?;
             let opened = File::open(&file)?;
             let (version, text) = read_with_version(&opened)?;
-            // A run lets go of the descriptors that it has inherited, so it needs one of its own to
-            // read this file again.
-            if version.is_some() && DESCRIPTOR_PATHS.iter().any(|place| file.starts_with(place)) {
+            // A path such as `/dev/fd/3` stops working when the run closes its inherited
+            // descriptors. So keep our own descriptor open, and reread the file through that one.
+            if version.is_some()
+                && DESCRIPTOR_PATH_PREFIXES.iter().any(|place| file.starts_with(place))
+            {
                 file = format!("/proc/self/fd/{}", opened.into_raw_fd()).into();
             }
             self.0.insert(name.to_owned(), CachedFile { file, version, text });
@@ -60,7 +65,8 @@ impl FileCache {
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
         for cached in self.0.values_mut().filter(|cached| cached.version.is_some()) {
-            // Non-blocking, in case the file was replaced by a pipe.
+            // Open the file without blocking, because opening would hang if the file had been
+            // replaced by a named pipe.
             let file =
                 OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&cached.file);
             let Ok(file) = file else { continue };
@@ -78,7 +84,7 @@ impl FileCache {
     }
 
     /// Whether any of the files can be reread.
-    pub(super) fn may_change(&self) -> bool {
+    pub(super) fn has_rereadable_files(&self) -> bool {
         self.0.values().any(|cached| cached.version.is_some())
     }
 }

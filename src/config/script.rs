@@ -1,5 +1,5 @@
-//! Finds what an interpreter runs: `sh a.sh` and `sh b.sh` are two programs, not one with two
-//! arguments.
+//! Finds the script that an interpreter runs, so that `sh a.sh` and `sh b.sh` count as two
+//! different programs, and not as one program with different arguments.
 
 use super::command::base_name;
 use std::ffi::{OsStr, OsString};
@@ -9,8 +9,9 @@ const SHELLS: [&str; 7] = ["ash", "bash", "dash", "fish", "ksh", "sh", "zsh"];
 const OTHER_INTERPRETERS: [&str; 9] =
     ["Rscript", "java", "lua", "node", "perl", "php", "pwsh", "python", "ruby"];
 
-/// Options of these interpreters whose value is a word of its own, and no script.
-const OPTIONS_WITH_VALUE: [&str; 9] =
+/// The interpreter options that take the next word as their value. That word is skipped in the
+/// search for the script's name.
+const INTERPRETER_OPTIONS_WITH_VALUE: [&str; 9] =
     ["-o", "-O", "-W", "-X", "-d", "-I", "-r", "-cp", "-classpath"];
 
 /// Returns the script, module or archive that an interpreter runs, or the first word of a shell's
@@ -30,7 +31,7 @@ pub(super) fn interpreted_script<'a>(command: &'a [OsString], program: &str) -> 
                 return first_command_word(words.next()?);
             }
             b"-c" | b"-e" if !is_shell => return None,
-            _ if OPTIONS_WITH_VALUE.iter().any(|option| word == option) => {
+            _ if INTERPRETER_OPTIONS_WITH_VALUE.iter().any(|option| word == option) => {
                 words.next();
             }
             [b'-', ..] => {}

@@ -1,5 +1,6 @@
-//! A start of `--schedule` whose command is missing or not executable. Without a record of it,
-//! monitoring would never learn of a new job whose command is not in cron's `PATH`.
+//! Records in Redis that a `--schedule` run could not start, because its command is missing or not
+//! executable. Without that record, monitoring would never learn of a new job whose command is not
+//! in cron's `PATH`.
 
 use crate::client::{NoInterrupt, Nodes};
 use crate::clock::BootTime;

@@ -1,12 +1,15 @@
 //! Ends the processes that remain after the job's leader has ended.
 
-use super::{LeaderEnd, MAX_KILL_DELAY, MAX_POLL_INTERVAL, NESTED_GUARD_GRACE_PERIOD, Shutdown};
+use super::{
+    LeaderEnd, MAX_KILL_RETRY_DELAY, MAX_LEFTOVER_POLL_INTERVAL, NESTED_GUARD_GRACE_PERIOD,
+    Shutdown,
+};
 use crate::child::end::JobStatus;
 use crate::child::message::Report;
 use crate::child::process::{self, Process};
 use crate::child::shared_state::EndScope;
 use crate::child::sys;
-use crate::child::tree::{OtherChildren, ProcessTree, SparedProcesses};
+use crate::child::tree::{NonJobChildren, ProcessTree, SparedProcesses};
 use crate::clock::BootTime;
 use nix::unistd::{Pid, getpid, getsid};
 
@@ -21,18 +24,19 @@ impl Shutdown {
             return BootTime::NEVER;
         };
         let now = BootTime::now();
-        let must_end = self.plan.shared.must_end();
+        let must_end = self.plan.shared.scope_that_must_end();
         let (remaining, kill_at) = if must_end == EndScope::Tree {
             if now >= self.kill_deadline() {
-                // Past the deadline, `kill_tree` does this check.
+                // After the deadline, `kill_tree` checks whether processes remain, so there is
+                // nothing to do here.
                 return BootTime::NEVER;
             }
             let has_more = self
-                .tree_before_kill_deadline()
+                .scan_tree_until_kill_deadline()
                 .is_none_or(|tree| tree.may_have_processes_besides(self.leader));
             (has_more.then(Vec::new), BootTime::NEVER)
         } else {
-            let Some(remaining) = self.remaining_in_group() else { return now };
+            let Some(remaining) = self.scan_remaining_group_processes() else { return now };
             (
                 Some(remaining).filter(|remaining| !remaining.is_empty()),
                 ended_at + self.plan.policy.kill_after,
@@ -42,23 +46,25 @@ impl Shutdown {
             self.report_scope_ended(must_end, send_report);
             return BootTime::NEVER;
         };
-        // A leader that handled the signal may have passed it on, and a second TERM could abort the
-        // clean-up.
+        // If a signal killed the leader, send TERM to the job's other process groups at once.
+        // Otherwise wait for half of `--kill-after`: the leader may have passed the signal on
+        // itself, and a second TERM could abort their clean-up.
         let was_killed = matches!(status, JobStatus::Killed(_));
         if was_killed || now >= ended_at + self.plan.policy.kill_after / 2 {
             self.terminate_other_groups(&remaining);
         }
-        // While the lease is being renewed, the remaining processes do not get KILL at its present
-        // end.
+        // Work out when the remaining processes will get KILL. The end of the lease counts only
+        // once it has caused a TERM, because until then renewals keep moving it.
         let killed_at = kill_at.min(if self.lease_term_sent {
             self.kill_deadline()
         } else {
-            self.cutoff_deadline()
+            self.kill_time_after_cutoff()
         });
-        if self.rest_was_spared() && (was_killed || now >= ended_at + killed_at.after(ended_at) / 2)
+        if self.only_leader_was_signalled()
+            && (was_killed || now >= ended_at + killed_at.after(ended_at) / 2)
         {
             match must_end {
-                EndScope::Tree => self.terminate(),
+                EndScope::Tree => self.send_termination_signal(),
                 EndScope::Group | EndScope::Leader => {
                     self.signal_rest_of_group(self.plan.policy.term_signal);
                 }
@@ -69,21 +75,22 @@ impl Shutdown {
                 send_report(Report::LeftoversKilled);
             }
             for guard in remaining.iter().filter(|process| process.is_guard && !process.is_dead) {
-                let job = ProcessTree::find(guard.pid, 0, &OtherChildren::default());
+                let job = ProcessTree::find(guard.pid, 0, &NonJobChildren::default());
                 job.send_signal(libc::SIGKILL, None, SparedProcesses::Guards);
             }
             remaining
                 .retain(|process| !process.is_guard || now >= kill_at + NESTED_GUARD_GRACE_PERIOD);
             self.signal_group(&remaining, libc::SIGKILL);
-            return now + MAX_KILL_DELAY;
+            return now + MAX_KILL_RETRY_DELAY;
         }
-        self.poll_interval = (self.poll_interval * 2).min(MAX_POLL_INTERVAL);
+        self.poll_interval = (self.poll_interval * 2).min(MAX_LEFTOVER_POLL_INTERVAL);
         (now + self.poll_interval).min(kill_at)
     }
 
-    /// Whether `--signal-main` has kept a request to end from the other processes, and they have
-    /// had none since.
-    pub(super) fn rest_was_spared(&self) -> bool {
+    /// Whether the processes besides the leader have yet to be asked to terminate. That is the case
+    /// if `--signal-main` has sent the signal only to the leader, and the others have got none
+    /// since.
+    pub(super) fn only_leader_was_signalled(&self) -> bool {
         self.plan.policy.leader_only
             && self.plan.shared.leader_only_signal().is_some()
             && !self.rest_was_signalled
@@ -91,7 +98,7 @@ impl Shutdown {
 
     pub(super) fn signal_rest_of_group(&mut self, signal: i32) {
         self.rest_was_signalled = true;
-        let mut remaining = self.remaining_in_group().unwrap_or_default();
+        let mut remaining = self.scan_remaining_group_processes().unwrap_or_default();
         remaining.retain(|process| process.group == self.job_group());
         self.signal_group(&remaining, signal);
         if remaining.iter().any(|process| process.is_stopped) {
@@ -99,12 +106,14 @@ impl Shutdown {
         }
     }
 
-    /// The other processes in the leader's group, and the job's orphans in its session. Includes
-    /// exiting processes and the zombies that this call reaps, because their children may have been
-    /// reparented to us since the scan.
-    fn remaining_in_group(&self) -> Option<Vec<Process>> {
+    /// Returns the other processes in the leader's group, and the job's orphans in the leader's
+    /// session. Returns `None` if the scan lasts until KILL is due.
+    ///
+    /// The result includes exiting processes and the zombies that this call reaps, because their
+    /// children may have been reparented to us since the scan.
+    fn scan_remaining_group_processes(&self) -> Option<Vec<Process>> {
         let me = getpid().as_raw();
-        let mut remaining = process::list_all_before(self.kill_deadline())?;
+        let mut remaining = process::list_processes_before_deadline(self.kill_deadline())?;
         let group = self.job_group();
         let session = |pid| getsid(Some(Pid::from_raw(pid)));
         remaining.retain(|process| {
@@ -113,7 +122,9 @@ impl Shutdown {
             let counts = if process.group == group {
                 mine || group == self.leader
             } else {
-                // An orphaned guard is still ending the job of a nested run.
+                // A process outside the group counts if it is our child in the leader's session.
+                // The orphaned guard of a nested run counts in any session, because it is still
+                // ending that run's job.
                 mine && (process.is_guard || session(process.pid) == session(self.leader))
             };
             if mine && process.is_dead && process.pid != self.leader {
@@ -148,8 +159,8 @@ impl Shutdown {
         if self.has_own_group() {
             sys::send_signal(-self.leader, signal);
         }
-        // The processes outside the group are our children, so their pids are not reused. The dead
-        // ones were reaped just now.
+        // Signal the processes outside the leader's group one by one. They are our children, so
+        // their pids cannot have been reused. Skip the dead ones, which have just been reaped.
         for process in
             remaining.iter().filter(|process| process.group != self.leader && !process.is_dead)
         {

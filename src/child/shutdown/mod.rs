@@ -1,7 +1,8 @@
 //! Ends a job: finds out which of its processes live, and which of them must get TERM or KILL now.
 //!
 //! The job's parent does this: the guard, or the wrapper (`--no-guard`, or when the guard died).
-//! [`Shutdown::step`] makes all decisions from the shared state and the clock; it never waits.
+//! [`Shutdown::reap_and_send_due_signals`] makes all decisions from the shared state and the clock;
+//! it never waits.
 //!
 //! | [`Trigger`] | TERM to every process | KILL |
 //! |---|---|---|
@@ -20,34 +21,35 @@ mod clear_up;
 
 use super::end::{JobStatus, Trigger};
 use super::launch::JobPlan;
-use super::leftovers::{RestOfGroup, rest_of_group};
+use super::leftovers::{RestOfGroupAction, action_for_rest_of_group};
 use super::message::Report;
 use super::shared_state::{Cutoff, EndScope};
 use super::sys;
-use super::tree::{OtherChildren, ProcessTree, SparedProcesses, TreeSnapshot};
+use super::tree::{NonJobChildren, ProcessTree, SparedProcesses, TreeSnapshot};
 use crate::clock::BootTime;
 use nix::unistd::getpid;
 use std::time::Duration;
 
 /// The initial delay between rounds of KILL. Each round catches the processes that were forked
 /// since the last round.
-const INITIAL_KILL_DELAY: Duration = Duration::from_millis(2);
+const INITIAL_KILL_RETRY_DELAY: Duration = Duration::from_millis(2);
 
 /// The maximum delay between rounds of KILL.
-const MAX_KILL_DELAY: Duration = Duration::from_millis(20);
+const MAX_KILL_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// A job that has survived KILL for this long, while its lock is kept, gets KILL again at this
-/// interval.
+/// The interval at which KILL is repeated for a job that keeps surviving it while the lock is still
+/// held. The quicker rounds of KILL end once the job has survived for this long after the grace
+/// period of nested guards.
 const SURVIVOR_KILL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The initial polling interval while the group is cleaning up.
-const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The first interval between checks for processes that remain after the leader has ended.
+const INITIAL_LEFTOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The maximum polling interval while the group is cleaning up.
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest interval between checks for processes that remain after the leader has ended.
+const MAX_LEFTOVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// If the job is killed before its lease ends, the guards of nested runs get this long to release
-/// their own locks.
+/// How long the guards of nested runs are spared from KILL, so that they can release their own
+/// locks. This applies only while our own lease lasts.
 const NESTED_GUARD_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// When and how the leader has ended.
@@ -57,9 +59,9 @@ struct LeaderEnd {
     status: JobStatus,
 }
 
-/// What is known of the KILL signals that the whole job has been sent.
+/// When the whole job was first sent KILL, and the reason that was last reported for it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct KillRecord {
+struct SentKillState {
     first_sent_at: BootTime,
     last_reported_trigger: Trigger,
 }
@@ -68,21 +70,22 @@ pub(super) struct Shutdown {
     plan: JobPlan,
     /// The job's first process, which is not reaped until this value is dropped.
     leader: i32,
-    other_children: OtherChildren,
+    other_children: NonJobChildren,
     leader_end: Option<LeaderEnd>,
     ended_scope: Option<EndScope>,
     /// The job has been told to end because of its lease.
     lease_term_sent: bool,
     /// When and why the job was told to end while it still had its lock.
     cutoff: Option<Cutoff>,
-    kill_record: Option<KillRecord>,
+    kill_record: Option<SentKillState>,
     leftovers_killed: bool,
     /// The processes besides the leader have been sent TERM by us.
     rest_was_signalled: bool,
     /// The processes (pid) and groups (negative id) that [`Self::terminate_other_groups`] has
     /// signalled.
     signalled_targets: Vec<i32>,
-    /// The wrapper or the guard is dead: the job ends with its lease, whatever `--on-lost` says.
+    /// Whether the wrapper or the guard has died. The job is then ended when its lease ends, even
+    /// with `--on-lost warn`.
     is_abandoned: bool,
     poll_interval: Duration,
     kill_delay: Duration,
@@ -90,7 +93,7 @@ pub(super) struct Shutdown {
 }
 
 impl Shutdown {
-    pub(super) fn new(plan: JobPlan, leader: i32, other_children: OtherChildren) -> Self {
+    pub(super) fn new(plan: JobPlan, leader: i32, other_children: NonJobChildren) -> Self {
         Self {
             plan,
             leader,
@@ -104,8 +107,8 @@ impl Shutdown {
             rest_was_signalled: false,
             signalled_targets: Vec::new(),
             is_abandoned: false,
-            poll_interval: INITIAL_POLL_INTERVAL,
-            kill_delay: INITIAL_KILL_DELAY,
+            poll_interval: INITIAL_LEFTOVER_POLL_INTERVAL,
+            kill_delay: INITIAL_KILL_RETRY_DELAY,
             snapshot: TreeSnapshot::default(),
         }
     }
@@ -118,7 +121,7 @@ impl Shutdown {
         // end too.
         let by_itself =
             matches!(self.leader_end, Some(LeaderEnd { status: JobStatus::Exited(_), .. }));
-        if !by_itself || self.plan.shared.must_end() != EndScope::Leader {
+        if !by_itself || self.plan.shared.scope_that_must_end() != EndScope::Leader {
             self.plan.shared.stop_by(BootTime::now() + self.plan.policy.grace);
         }
         self.is_abandoned = true;
@@ -132,18 +135,21 @@ impl Shutdown {
         self.is_abandoned = true;
     }
 
-    /// Whether all processes that must end have ended. Checks only the leader; [`Self::step`]
-    /// checks the others.
-    pub(super) fn is_over(&mut self, send_report: &mut dyn FnMut(Report)) -> bool {
+    /// Whether all processes that must end have ended. Checks only the leader;
+    /// [`Self::reap_and_send_due_signals`] checks the others.
+    pub(super) fn check_whether_job_is_over(
+        &mut self,
+        send_report: &mut dyn FnMut(Report),
+    ) -> bool {
         self.check_leader_and_reap(send_report);
-        if self.leader_end.is_some() && self.plan.shared.must_end() == EndScope::Leader {
+        if self.leader_end.is_some() && self.plan.shared.scope_that_must_end() == EndScope::Leader {
             self.report_scope_ended(EndScope::Leader, send_report);
         }
         self.all_ended()
     }
 
     fn all_ended(&self) -> bool {
-        self.ended_scope >= Some(self.plan.shared.must_end())
+        self.ended_scope >= Some(self.plan.shared.scope_that_must_end())
     }
 
     fn report_scope_ended(&mut self, what: EndScope, send_report: &mut dyn FnMut(Report)) {
@@ -154,8 +160,11 @@ impl Shutdown {
     }
 
     /// Reaps processes and sends any signals that are due. Returns when to call it again.
-    pub(super) fn step(&mut self, send_report: &mut dyn FnMut(Report)) -> BootTime {
-        if self.is_over(send_report) {
+    pub(super) fn reap_and_send_due_signals(
+        &mut self,
+        send_report: &mut dyn FnMut(Report),
+    ) -> BootTime {
+        if self.check_whether_job_is_over(send_report) {
             return BootTime::NEVER;
         }
         let next = self.enforce_deadlines(send_report);
@@ -163,18 +172,18 @@ impl Shutdown {
         if self.all_ended() { BootTime::NEVER } else { next.min(again) }
     }
 
-    /// Sends TERM and later KILL to the whole job, as the module's table says. Returns when to call
-    /// it again.
+    /// Sends TERM to the whole job when its lease runs out, at its time limit, or after
+    /// `stop --force`, and later sends KILL. Returns the time of the next call.
     fn enforce_deadlines(&mut self, send_report: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
         let deadline = self.lease_deadline();
         let next = self
             .terminate_if_lease_ends(now, deadline, send_report)
-            .min(self.terminate_if_cut_off(now, send_report));
+            .min(self.terminate_if_timed_out_or_forced(now, send_report));
         if now >= deadline {
             return self.kill_tree(Trigger::Lease, send_report);
         }
-        let due = deadline.min(self.cutoff_deadline());
+        let due = deadline.min(self.kill_time_after_cutoff());
         match self.cutoff {
             Some(Cutoff { trigger, .. }) if now >= due => {
                 self.kill_tree(trigger, send_report).min(next).min(deadline)
@@ -205,15 +214,16 @@ impl Shutdown {
         send_report(Report::TermSent(Trigger::Lease));
         // Once the job has been sent TERM it must end, even if a renewal in flight succeeds.
         self.plan.shared.stop_by(deadline);
-        // A second TERM could abort the clean-up.
+        // Skip TERM if the time limit or `stop --force` has already sent one, because a second TERM
+        // could abort the job's clean-up.
         if self.cutoff.is_none() {
-            self.terminate();
+            self.send_termination_signal();
         }
         BootTime::NEVER
     }
 
     /// Sends TERM at the time limit, or after `stop --force`. Returns when to call it again.
-    fn terminate_if_cut_off(
+    fn terminate_if_timed_out_or_forced(
         &mut self,
         now: BootTime,
         send_report: &mut dyn FnMut(Report),
@@ -222,20 +232,21 @@ impl Shutdown {
             return BootTime::NEVER;
         }
         let Some(Cutoff { at, trigger }) = self.plan.shared.cutoff() else {
-            // The job sets its time limit when it starts, and it has not started yet.
+            // The job stores its time limit when it starts, and it has not started yet. So the
+            // limit cannot be reached before its full length has passed from now.
             return self.plan.policy.time_limit.map_or(BootTime::NEVER, |limit| now + limit);
         };
         if now < at {
             return at;
         }
-        // A command that has ended in time has not timed out, and `end_remaining_processes` ends
-        // the processes that it has left behind.
+        // The time limit does not apply if the command's first process has already ended.
+        // `end_remaining_processes` then ends the processes that the command has left behind.
         if trigger == Trigger::Force || self.leader_end.is_none() {
             self.cutoff = Some(Cutoff { at, trigger });
             self.plan.shared.require_end(EndScope::Tree);
             send_report(Report::TermSent(trigger));
             if !self.lease_term_sent {
-                self.terminate();
+                self.send_termination_signal();
             }
         }
         BootTime::NEVER
@@ -243,7 +254,7 @@ impl Shutdown {
 
     /// Sends TERM, and CONT so that stopped processes can act on it. With `--signal-main`, a living
     /// leader is the only one to get TERM.
-    fn terminate(&mut self) {
+    fn send_termination_signal(&mut self) {
         let signal = self.plan.policy.term_signal;
         if self.plan.policy.leader_only && self.leader_end.is_none() {
             self.plan.shared.set_leader_only_signal(signal);
@@ -255,17 +266,20 @@ impl Shutdown {
         }
     }
 
-    /// Signals the group, and, unless KILL is due first, the processes that have left the group.
+    /// Sends each of `signals` to the job's process group, and to the job's processes outside that
+    /// group. The latter are skipped if the scan for them lasts until KILL is due.
     fn signal_all_processes(&self, signals: &[i32]) {
         let group = self.has_own_group().then_some(self.leader);
-        let tree = self.tree_before_kill_deadline();
+        let tree = self.scan_tree_until_kill_deadline();
         for &signal in signals {
             if let Some(group) = group {
                 sys::send_signal(-group, signal);
             }
             if let Some(tree) = &tree {
-                // The wrapper of a nested run cannot pass KILL or STOP on, and its job may need
-                // CONT even if that wrapper was not stopped.
+                // The job of a nested run normally gets the signal from its own wrapper, so it is
+                // skipped here. Three signals go to it directly: KILL and STOP, which a wrapper
+                // cannot forward, and CONT, which the job may need even if its wrapper was not
+                // stopped.
                 let is_direct = matches!(signal, libc::SIGKILL | libc::SIGSTOP | libc::SIGCONT);
                 tree.send_signal(
                     signal,
@@ -276,12 +290,13 @@ impl Shutdown {
         }
     }
 
-    /// Sends KILL to the whole tree. The group and the snapshot come first, so that they cannot
-    /// fork during the scan for the remaining processes.
+    /// Sends KILL to all processes of the job, and returns when to repeat that. The process group
+    /// and the processes from the earlier scan are killed first, so that they cannot fork during
+    /// the scan for the remaining processes.
     fn kill_tree(&mut self, trigger: Trigger, send_report: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
         let killed_at = self.kill_record.map_or(now, |record| record.first_sent_at);
-        let record = KillRecord { first_sent_at: killed_at, last_reported_trigger: trigger };
+        let record = SentKillState { first_sent_at: killed_at, last_reported_trigger: trigger };
         if self.kill_record.replace(record) != Some(record) {
             send_report(Report::KillSent(trigger));
         }
@@ -292,12 +307,12 @@ impl Shutdown {
             sys::send_signal(-self.leader, libc::SIGKILL);
         }
         self.snapshot.kill(spare);
-        let tree = self.tree();
+        let tree = self.scan_process_tree();
         tree.send_signal(libc::SIGKILL, None, spare);
         if self.leader_end.is_some() && !tree.may_have_processes_besides(self.leader) {
             self.report_scope_ended(EndScope::Tree, send_report);
         }
-        self.kill_delay = (self.kill_delay * 2).min(MAX_KILL_DELAY);
+        self.kill_delay = (self.kill_delay * 2).min(MAX_KILL_RETRY_DELAY);
         let survives = trigger != Trigger::Lease
             && now >= killed_at + NESTED_GUARD_GRACE_PERIOD + SURVIVOR_KILL_INTERVAL;
         let delay = if survives { SURVIVOR_KILL_INTERVAL } else { self.kill_delay };
@@ -307,10 +322,10 @@ impl Shutdown {
     /// Returns when the job gets KILL. A scan of `/proc` must give up at that time, because on a
     /// busy machine a scan can outlast the lease.
     fn kill_deadline(&self) -> BootTime {
-        self.lease_deadline().min(self.cutoff_deadline())
+        self.lease_deadline().min(self.kill_time_after_cutoff())
     }
 
-    fn cutoff_deadline(&self) -> BootTime {
+    fn kill_time_after_cutoff(&self) -> BootTime {
         self.cutoff.map_or(BootTime::NEVER, |cutoff| cutoff.at + self.plan.policy.kill_after)
     }
 
@@ -319,7 +334,7 @@ impl Shutdown {
         if is_enforced { self.plan.shared.deadline() } else { BootTime::NEVER }
     }
 
-    fn tree_before_kill_deadline(&self) -> Option<ProcessTree> {
+    fn scan_tree_until_kill_deadline(&self) -> Option<ProcessTree> {
         ProcessTree::find_before(
             self.kill_deadline(),
             getpid().as_raw(),
@@ -328,8 +343,8 @@ impl Shutdown {
         )
     }
 
-    /// All processes of the job.
-    pub(super) fn tree(&self) -> ProcessTree {
+    /// Scans `/proc` and returns all processes of the job.
+    pub(super) fn scan_process_tree(&self) -> ProcessTree {
         ProcessTree::find(getpid().as_raw(), self.leader, &self.other_children)
     }
 
@@ -345,18 +360,18 @@ impl Shutdown {
             return sys::reap_zombies(&[self.leader]);
         };
         self.leader_end = Some(LeaderEnd { at: BootTime::now(), status });
-        let rest = rest_of_group(
+        let rest = action_for_rest_of_group(
             status,
             self.plan.shared.leader_only_signal(),
-            self.plan.shared.must_end(),
+            self.plan.shared.scope_that_must_end(),
         );
-        if rest != RestOfGroup::MayLive {
+        if rest != RestOfGroupAction::MayLive {
             self.plan.shared.require_end(EndScope::Group);
         }
-        // `end_remaining_processes` signals the processes that `--signal-main` has spared, also
-        // those outside the group.
-        if let RestOfGroup::GetsSignal(signal) = rest
-            && !self.rest_was_spared()
+        // If `--signal-main` has kept the signal from the other processes, do not signal them here.
+        // `end_remaining_processes` does that, and also reaches those outside the group.
+        if let RestOfGroupAction::GetsSignal(signal) = rest
+            && !self.only_leader_was_signalled()
         {
             self.signal_rest_of_group(signal);
         }

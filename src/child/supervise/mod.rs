@@ -7,31 +7,32 @@
 
 mod takeover;
 
-use super::backstop::Backstop;
+use super::backstop::LateGuardTracker;
 use super::descriptors;
 use super::end::{JobEnd, JobEndReason, Trigger};
-use super::forward::Forwarder;
+use super::forward::SignalForwarder;
 use super::job_state::{JobPhase, JobState, UNKILLABLE_TIMEOUT};
 use super::launch::{JobGroup, JobPlan};
 use super::message::Report;
-use super::parent::Parent;
+use super::parent::JobParent;
 use super::process::Process;
-use super::shared_state::{EndScope, StartHold};
+use super::shared_state::{EndScope, StartBlocker};
 use super::signals::{ReceivedSignal, Signals};
-use super::sys::{self, Alarm};
+use super::sys::{self, BootTimeTimer};
 use super::terminal::Terminal;
-use super::tree::{OtherChildren, TreeSnapshot};
+use super::tree::{NonJobChildren, TreeSnapshot};
 use crate::clock::BootTime;
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
-/// The wrapper keeps the caller's descriptors for this long, so that a short run does not pay for
-/// closing them.
+/// How long after the job's start the wrapper closes its copies of the inherited descriptors. The
+/// delay saves a short run the time that closing them takes.
 const DESCRIPTOR_RELEASE_DELAY: Duration = Duration::from_millis(50);
 
-/// A signal that may have been a request to terminate.
+/// A signal that the wrapper received and that may have been meant to terminate the job, with its
+/// time of arrival.
 #[derive(Clone, Copy)]
 struct TerminationRequest {
     signal: i32,
@@ -40,17 +41,18 @@ struct TerminationRequest {
 
 pub struct Job {
     plan: JobPlan,
-    parent: Parent,
-    other_children: OtherChildren,
-    alarm: Alarm,
+    parent: JobParent,
+    other_children: NonJobChildren,
+    alarm: BootTimeTimer,
     terminal: Option<Terminal>,
-    forwarder: Forwarder,
-    backstop: Backstop,
-    cutoff_backstop: Backstop,
+    forwarder: SignalForwarder,
+    backstop: LateGuardTracker,
+    cutoff_backstop: LateGuardTracker,
     /// When to report [`JobEvent::SurvivedKill`].
     report_survival_at: BootTime,
     snapshot: TreeSnapshot,
-    /// We have not released [`StartHold::Wrapper`] yet, so the job cannot exec.
+    /// Whether the job's process is still waiting for the wrapper's permission to exec
+    /// ([`StartBlocker::Wrapper`]).
     holds_start: bool,
     /// When to release the caller's descriptors.
     release_descriptors_at: BootTime,
@@ -59,7 +61,7 @@ pub struct Job {
     events: VecDeque<JobEvent>,
 }
 
-/// Why [`Job::next`] returned.
+/// An event in the life of the job, which [`Job::next`] returns to the run's main loop.
 #[derive(Clone, Copy, Debug)]
 pub enum JobEvent {
     /// `event_fd` is readable, or the time `until` has been reached.
@@ -76,12 +78,13 @@ pub enum JobEvent {
 }
 
 impl Job {
-    /// `early` holds the signals that arrived before the job existed.
+    /// Creates the wrapper's state for supervising a job. `early` holds the signals that arrived
+    /// before the job existed, which are forwarded to it first.
     pub(super) fn new(
         plan: JobPlan,
-        parent: Parent,
-        other_children: OtherChildren,
-        alarm: Alarm,
+        parent: JobParent,
+        other_children: NonJobChildren,
+        alarm: BootTimeTimer,
         terminal: Option<Terminal>,
         early: Vec<ReceivedSignal>,
     ) -> Self {
@@ -91,9 +94,9 @@ impl Job {
             other_children,
             alarm,
             terminal,
-            forwarder: Forwarder::new(plan, early),
-            backstop: Backstop::default(),
-            cutoff_backstop: Backstop::default(),
+            forwarder: SignalForwarder::new(plan, early),
+            backstop: LateGuardTracker::default(),
+            cutoff_backstop: LateGuardTracker::default(),
             report_survival_at: BootTime::NEVER,
             snapshot: TreeSnapshot::default(),
             holds_start: plan.group == JobGroup::Shared,
@@ -116,10 +119,11 @@ impl Job {
             if let Some(event) = self.events.pop_front() {
                 return event;
             }
-            // Read signals before checking for the end: if ^C ended the leader, we got SIGINT too,
-            // and must wait for the whole group.
+            // Read signals before checking whether the job is over. If ^C ended the leader, the
+            // wrapper got SIGINT too, and that signal tells it to wait for the leader's whole
+            // group.
             let child_changed = self.handle_signals(signals);
-            if child_changed && matches!(self.parent, Parent::Wrapper { .. }) {
+            if child_changed && matches!(self.parent, JobParent::Wrapper { .. }) {
                 // The child may have exited or stopped after `process_reports`. We have consumed
                 // its SIGCHLD, so check again now.
                 continue;
@@ -135,7 +139,9 @@ impl Job {
                 return JobEvent::SurvivedKill;
             }
             let next = next.min(self.report_survival_at).min(self.release_descriptors_if_due());
-            let next = next.min(self.enforce_lease_deadline()).min(self.enforce_cutoff());
+            let next = next
+                .min(self.enforce_lease_deadline())
+                .min(self.enforce_time_limit_and_forced_stop());
             let fds = [Some(event_fd), Some(signals.fd()), self.parent.channel().map(AsFd::as_fd)];
             if self.alarm.wait(next.min(until), fds) || BootTime::now() >= until {
                 return JobEvent::Woken;
@@ -149,9 +155,11 @@ impl Job {
         self.parent.wake_guard();
     }
 
-    /// Sends `signal` to the job and requires its whole group to end. Returns false if there is no
-    /// job yet. Unlike a signal to the wrapper, this does not suggest that the host is going down,
-    /// so it does not set [`JobEnd::wrapper_signalled`].
+    /// Sends `signal` to the job for `redlock-run stop`, and requires the job's whole process group
+    /// to end. Returns false if the job has not started yet.
+    ///
+    /// This does not set [`JobEnd::wrapper_signalled`], because unlike a signal to the wrapper, a
+    /// stop request does not suggest that the host is going down.
     pub fn stop(&mut self, signal: i32) -> bool {
         let leader = self.pid();
         let has_job = self.parent.may_signal(leader);
@@ -182,29 +190,31 @@ impl Job {
     }
 
     pub fn count_leftover_processes(&self) -> usize {
-        self.parent.tree(self.pid()).count_living_except(self.pid())
+        self.parent.scan_process_tree(self.pid()).count_living_except(self.pid())
     }
 
-    /// Tells the guard to end. The caller can do something else before [`Self::wait_for_guard`].
+    /// Tells the guard to exit, without waiting for it. Call [`Self::wait_for_guard`] afterwards;
+    /// other work can be done in between.
     pub fn dismiss_guard(&self) {
-        if let Parent::Guard(guard) = &self.parent {
-            guard.dismiss();
+        if let JobParent::Guard(guard) = &self.parent {
+            guard.tell_to_exit();
         }
     }
 
     pub fn wait_for_guard(self) {
-        if let Parent::Guard(guard) = self.parent {
+        if let JobParent::Guard(guard) = self.parent {
             sys::wait_for_child(guard.pid);
         }
     }
 
-    /// Releases the caller's descriptors once that is due. The job, or the guard on its behalf, has
-    /// had its own copies since its fork. Returns when to call it again.
+    /// Closes the wrapper's copies of the inherited descriptors once their delay has passed, and
+    /// returns the time of the next call. The job is not affected, because it has had its own
+    /// copies since its fork, or the guard has held them for it.
     fn release_descriptors_if_due(&mut self) -> BootTime {
         if BootTime::now() >= self.release_descriptors_at {
             self.release_descriptors_at = BootTime::NEVER;
             if self.terminal.as_mut().is_none_or(Terminal::duplicate_descriptor) {
-                descriptors::release_inherited();
+                descriptors::release_inherited_descriptors();
             }
         }
         self.release_descriptors_at
@@ -215,17 +225,19 @@ impl Job {
     fn process_reports(&mut self) -> BootTime {
         self.receive_reports();
         loop {
-            let Parent::Wrapper { shutdown, .. } = &mut self.parent else { return BootTime::NEVER };
+            let JobParent::Wrapper { shutdown, .. } = &mut self.parent else {
+                return BootTime::NEVER;
+            };
             let mut reports = Vec::new();
-            let next = shutdown.step(&mut |report| reports.push(report));
-            let must_end = self.plan.shared.must_end();
+            let next = shutdown.reap_and_send_due_signals(&mut |report| reports.push(report));
+            let must_end = self.plan.shared.scope_that_must_end();
             // Read the channel first: the job's `Started` must be handled before an `Ended` in
             // `reports`.
             self.receive_reports();
             for report in reports {
                 self.handle_report(report);
             }
-            if self.plan.shared.must_end() == must_end {
+            if self.plan.shared.scope_that_must_end() == must_end {
                 return next;
             }
         }
@@ -237,12 +249,12 @@ impl Job {
                 Ok(report) => self.handle_report(report),
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => match &mut self.parent {
-                    Parent::Guard(guard) => {
+                    JobParent::Guard(guard) => {
                         sys::wait_for_child(guard.pid);
                         self.take_over_from_dead_guard();
                     }
                     // The job's end of the channel closes when it execs or dies.
-                    Parent::Wrapper { job, .. } => *job = None,
+                    JobParent::Wrapper { job, .. } => *job = None,
                 },
             }
         }
@@ -257,8 +269,8 @@ impl Job {
             {
                 self.state.phase = JobPhase::Failed(JobEndReason::NeverStarted);
             }
-            // The pre-forked process was killed while it waited for the lock. It still had the
-            // guard's process name, so report a killed guard.
+            // The job's pre-forked process was killed while it waited for the lock. It still had
+            // the guard's process name at that time, so the user is told that the guard was killed.
             (Report::Ended(_), JobPhase::Starting) => {
                 self.state.phase = JobPhase::Failed(JobEndReason::NoGuard);
             }
@@ -266,7 +278,7 @@ impl Job {
                 let now = BootTime::now();
                 // If the lease ran out before the process could exec, the command never started.
                 let was_waiting =
-                    now >= self.plan.shared.term_at() && self.plan.shared.forbid_start();
+                    now >= self.plan.shared.term_at() && self.plan.shared.try_cancel_job_start();
                 self.state.phase = if was_waiting {
                     JobPhase::Failed(JobEndReason::NeverStarted)
                 } else {
@@ -279,10 +291,10 @@ impl Job {
                 }
             }
             (Report::Stopped(signal), JobPhase::Running(pid)) => {
-                if self.forwarder.should_stop_with_job(signal) {
+                if self.forwarder.should_suspend_wrapper_with_job(signal) {
                     self.plan.shared.set_wrapper_stops_with_job(true);
-                    // Do not stop if the job has already been resumed. If it is resumed later, the
-                    // guard resumes us too.
+                    // Suspend the wrapper only if the job is still suspended. If the job is resumed
+                    // after this check, the guard resumes the wrapper too.
                     if Process::is_stopped(pid) {
                         sys::stop_with_signal(signal);
                     }
@@ -322,7 +334,7 @@ impl Job {
     /// Handles all pending signals. Returns whether SIGCHLD was among them.
     fn handle_signals(&mut self, signals: &mut Signals) -> bool {
         let mut arrived = signals.take_all();
-        if let Parent::Guard(guard) = &self.parent {
+        if let JobParent::Guard(guard) = &self.parent {
             // A SIGCONT from the guard is meant for the wrapper only: do not forward it.
             arrived.retain(|arrived| {
                 (arrived.signal, arrived.sender) != (libc::SIGCONT, Some(guard.pid))
@@ -336,22 +348,23 @@ impl Job {
         let starting = matches!(self.state.phase, JobPhase::Starting);
         let leader = self.pid();
         let child_changed = arrived.iter().any(|arrived| arrived.signal == libc::SIGCHLD);
-        // The wait for the lock discards SIGCHLD, so at the start the guard may be stopped without
-        // our knowing.
+        // Check for a stopped guard after SIGCHLD, and also while the job is starting. The wait for
+        // the lock discards SIGCHLD, so the guard may have been stopped unnoticed.
         if child_changed || starting {
             self.parent.resume_guard_and_reap_orphans(leader);
         }
-        arrived.retain(|arrived| !arrived.is_about_a_child());
+        arrived.retain(|arrived| !arrived.is_child_state_change());
         let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
         let not_in_group = starting || self.holds_start;
         let requests =
             self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());
         if self.holds_start && !starting {
-            // The job has joined our group and we have forwarded the earlier signals, so let it
-            // exec. It still blocks all signals, so the kernel merges a standard signal that it
-            // received twice.
+            // The job has joined the wrapper's process group and the earlier signals have been
+            // forwarded, so let the job exec. A standard signal that reached the job both directly
+            // and through us is delivered only once, because the job still blocks all signals and
+            // the kernel merges the two.
             self.holds_start = false;
-            self.plan.shared.release_hold(StartHold::Wrapper);
+            self.plan.shared.unblock_job_start(StartBlocker::Wrapper);
         }
         for signal in requests {
             let hung_up =
@@ -360,8 +373,9 @@ impl Job {
             {
                 self.record_termination_request();
             } else {
-                // The job may survive this signal: a daemon reloads on HUP, a prompt discards its
-                // line on INT. Decide later, from the exit status.
+                // This signal may not end the job: a daemon reloads on HUP, and a prompt discards
+                // its line on INT. Remember the signal, and decide from the job's exit status
+                // whether it was a request to terminate.
                 self.last_termination_request =
                     Some(TerminationRequest { signal, arrived_at: BootTime::now() });
             }

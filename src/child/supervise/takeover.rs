@@ -1,44 +1,47 @@
 //! What the wrapper does when the guard is late or dead.
 
 use super::{Job, JobEvent};
-use crate::child::backstop::BackstopStep;
+use crate::child::backstop::LateGuardAction;
 use crate::child::end::{JobEndReason, Trigger};
 use crate::child::job_state::JobPhase;
 use crate::child::launch::JobGroup;
 use crate::child::message::Report;
-use crate::child::parent::Parent;
+use crate::child::parent::JobParent;
 use crate::child::shared_state::Cutoff;
 use crate::child::shutdown::Shutdown;
 use crate::child::sys;
-use crate::child::tree::{OtherChildren, SparedProcesses};
+use crate::child::tree::{NonJobChildren, SparedProcesses};
 use crate::clock::BootTime;
 
 impl Job {
-    /// Enforces the end of the lease, in case the guard fails to. Returns when to call it again.
+    /// Kills the job at the end of its lease, in case the guard fails to do so. Returns the time of
+    /// the next call.
     pub(super) fn enforce_lease_deadline(&mut self) -> BootTime {
-        let gives_up = self.state.gives_up_at();
-        let Parent::Guard(guard) = &self.parent else { return gives_up };
+        let gives_up = self.state.unkillable_deadline();
+        let JobParent::Guard(guard) = &self.parent else { return gives_up };
         let shared = self.plan.shared;
         let half_margin = self.plan.policy.half_margin;
         let now = BootTime::now();
         let term_at = shared.term_at();
         if matches!(self.state.phase, JobPhase::Starting) {
             // The lease can run out before the job starts if the wrapper or the guard was stopped.
-            if now >= term_at && shared.forbid_start() {
+            if now >= term_at && shared.try_cancel_job_start() {
                 self.state.phase = JobPhase::Failed(JobEndReason::NeverStarted);
                 return now;
             }
             return term_at.max(now + half_margin);
         }
-        if !self.plan.policy.stops_on_loss || self.state.only_leftovers_live(self.plan.shared) {
+        if !self.plan.policy.stops_on_loss
+            || self.state.leader_ended_and_rest_may_live(self.plan.shared)
+        {
             return gives_up;
         }
         let deadline = shared.deadline();
         let guard = guard.pid;
         let leader = self.pid();
         match self.backstop.next_step(now, deadline, half_margin) {
-            BackstopStep::Nothing => {
-                let other_children = OtherChildren::default();
+            LateGuardAction::Nothing => {
+                let other_children = NonJobChildren::default();
                 let next = self
                     .snapshot
                     .scan_if_due(deadline, guard, leader, &other_children)
@@ -51,8 +54,9 @@ impl Job {
                 }
                 return next;
             }
-            BackstopStep::KillKnown => {
-                // Make the decision final, even if a renewal succeeds now.
+            LateGuardAction::KillKnown => {
+                // Fix the job's deadline at the present time, so that a renewal which succeeds now
+                // cannot cancel the kill.
                 shared.stop_by(now);
                 self.handle_report(Report::TermSent(Trigger::Lease));
                 self.handle_report(Report::KillSent(Trigger::Lease));
@@ -67,8 +71,8 @@ impl Job {
                 self.snapshot.kill(SparedProcesses::None);
                 self.parent.wake_guard();
             }
-            BackstopStep::Wait => {}
-            BackstopStep::KillTree { guard_hangs } => {
+            LateGuardAction::Wait => {}
+            LateGuardAction::KillTree { guard_hangs } => {
                 self.parent.kill_job_for_late_guard(leader, guard_hangs);
             }
         }
@@ -77,8 +81,8 @@ impl Job {
 
     /// Enforces the time limit and `stop --force`, in case the guard hangs. Returns when to call it
     /// again.
-    pub(super) fn enforce_cutoff(&mut self) -> BootTime {
-        if !matches!(self.parent, Parent::Guard(_)) || self.state.was_killed_at_cutoff {
+    pub(super) fn enforce_time_limit_and_forced_stop(&mut self) -> BootTime {
+        if !matches!(self.parent, JobParent::Guard(_)) || self.state.was_killed_at_cutoff {
             return BootTime::NEVER;
         }
         let Some(Cutoff { at, trigger }) = self.plan.shared.cutoff() else {
@@ -92,10 +96,11 @@ impl Job {
         let deadline = at + self.plan.policy.kill_after;
         let half_margin = self.plan.policy.half_margin;
         match self.cutoff_backstop.next_step(now, deadline, half_margin) {
-            BackstopStep::Nothing => return deadline,
-            // The lock is safe, so there is time to be sure that the guard hangs. If only leftovers
-            // remain, ending them is left to the guard.
-            BackstopStep::KillTree { guard_hangs: true }
+            LateGuardAction::Nothing => return deadline,
+            // The lock is still being renewed, so the wrapper can afford to wait until it is sure
+            // that the guard hangs. If the leader ended before the cutoff, the guard is left to end
+            // the remaining processes.
+            LateGuardAction::KillTree { guard_hangs: true }
                 if !matches!(self.state.phase, JobPhase::Ended(..))
                     || self.state.cutoff_trigger.is_some() =>
             {
@@ -112,12 +117,12 @@ impl Job {
     pub(super) fn take_over_from_dead_guard(&mut self) {
         self.state.note_guard_death(self.plan.shared);
         let mut shutdown = Shutdown::new(self.plan, self.pid(), self.other_children.clone());
-        if !self.state.only_leftovers_live(self.plan.shared) {
+        if !self.state.leader_ended_and_rest_may_live(self.plan.shared) {
             shutdown.handle_guard_death();
             if !self.state.was_ended_by_lease && self.pid() != 0 {
                 self.events.push_back(JobEvent::GuardDied);
             }
         }
-        self.parent = Parent::Wrapper { shutdown: Box::new(shutdown), job: None };
+        self.parent = JobParent::Wrapper { shutdown: Box::new(shutdown), job: None };
     }
 }

@@ -8,9 +8,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 /// A timer on the boot-time clock.
-pub(in crate::child) struct Alarm(TimerFd);
+pub(in crate::child) struct BootTimeTimer(TimerFd);
 
-impl Alarm {
+impl BootTimeTimer {
     pub(in crate::child) fn new() -> nix::Result<Self> {
         let flags = TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK;
         TimerFd::new(ClockId::CLOCK_BOOTTIME, flags).map(Self)
@@ -37,7 +37,7 @@ impl Alarm {
     }
 }
 
-impl AsFd for Alarm {
+impl AsFd for BootTimeTimer {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }

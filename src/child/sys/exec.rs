@@ -4,7 +4,7 @@ use crate::child::environment::Environment;
 use nix::errno::Errno;
 use std::ffi::{CStr, CString, c_char};
 
-/// The caller's environment, malformed entries included.
+/// Returns all entries of this process's environment as C strings, including malformed entries.
 pub(in crate::child) fn raw_environment() -> Vec<&'static CStr> {
     unsafe extern "C" {
         static environ: *const *const c_char;
@@ -28,7 +28,7 @@ pub(in crate::child) struct ExecImage {
 }
 
 impl ExecImage {
-    /// `argv` must not be empty.
+    /// Builds the argument list for execve(2) from `argv`, which must not be empty.
     pub(in crate::child) fn new(argv: &'static [CString], environment: Environment) -> Self {
         let argv = argv.iter().map(|word| word.as_ptr()).chain([std::ptr::null()]).collect();
         Self { argv, environment }

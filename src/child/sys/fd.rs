@@ -5,9 +5,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::Mode;
 use std::os::fd::{AsRawFd, IntoRawFd};
 
-/// [`close_wrapper_fds_except`] scans up to this descriptor, or a little past the guard's own
-/// descriptors if those are higher. That covers all descriptors that the wrapper opened, since the
-/// kernel assigns the lowest free number.
+/// The descriptor number up to which [`close_wrapper_fds_except`] looks for open descriptors. If
+/// the guard's own descriptors are higher, the search goes a little past those. That covers all
+/// descriptors that the wrapper opened, since the kernel assigns the lowest free number.
 const FD_SCAN_LIMIT: i32 = 256;
 
 /// Raises the guard's descriptor limit to make room for pidfds. Call it after forking the job,
@@ -49,8 +49,9 @@ pub(in crate::child) unsafe fn close_raw(fd: i32) {
     unsafe { libc::close(fd) };
 }
 
-/// In the guard: closes the descriptors that the wrapper opened, except `keep`. They are recognised
-/// by close-on-exec; the others come from the caller and stay open for the job.
+/// Closes the guard's copies of the descriptors that the wrapper opened, except `keep`. These
+/// descriptors are recognised by their close-on-exec flag. All others were inherited by
+/// redlock-run, and stay open for the job.
 ///
 /// # Safety
 /// As for [`close_raw`], for each descriptor that has close-on-exec and is not in `keep`.

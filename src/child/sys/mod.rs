@@ -14,7 +14,7 @@ mod fd;
 mod signal;
 mod wait;
 
-pub(super) use alarm::Alarm;
+pub(super) use alarm::BootTimeTimer;
 pub use exec::exit_now;
 pub(super) use exec::{ExecImage, raw_environment};
 pub(super) use fd::{

@@ -20,10 +20,11 @@ pub(in crate::child) fn send_signal(target: i32, signal: i32) -> bool {
     unsafe { libc::kill(target, signal) == 0 }
 }
 
-/// Sends `signal` with the value of sigqueue(3), which cannot address a group.
+/// Sends `signal` and an accompanying `value` to the process `pid` with sigqueue(3). That call
+/// cannot address a process group.
 pub(in crate::child) fn send_signal_with_value(pid: i32, signal: i32, value: usize) {
     assert!(pid > 1, "refusing to signal {pid}");
-    // SAFETY: the value is only copied.
+    // SAFETY: the kernel only copies the pointer in `sigval`, and never dereferences it.
     unsafe {
         libc::sigqueue(
             pid,
@@ -33,7 +34,8 @@ pub(in crate::child) fn send_signal_with_value(pid: i32, signal: i32, value: usi
     };
 }
 
-/// Whether this user may signal the process `pid`, if there is one.
+/// Whether we have permission to signal the process `pid`. Also returns true if there is no such
+/// process.
 pub(in crate::child) fn may_signal(pid: i32) -> bool {
     pid <= 1 || send_signal(pid, 0) || Errno::last() != Errno::EPERM
 }
@@ -64,7 +66,7 @@ impl PidFd {
 
     pub(in crate::child) fn send_signal(&self, signal: i32) {
         let info = std::ptr::null::<libc::siginfo_t>();
-        // SAFETY: no information is passed.
+        // SAFETY: `info` is null, which the call allows, so the kernel reads no memory of ours.
         unsafe { libc::syscall(libc::SYS_pidfd_send_signal, self.0.as_raw_fd(), signal, info, 0) };
     }
 }
@@ -76,7 +78,7 @@ impl AsFd for PidFd {
 }
 
 pub(in crate::child) fn is_ignored(signal: i32) -> bool {
-    // SAFETY: plain data, filled by the kernel when the call succeeds.
+    // SAFETY: all zeroes are a valid `sigaction`, and the kernel only fills it in.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         libc::sigaction(signal, std::ptr::null(), &raw mut action) == 0
@@ -86,7 +88,7 @@ pub(in crate::child) fn is_ignored(signal: i32) -> bool {
 
 /// Ignores `signal`, or lets it do what it does by default.
 pub(in crate::child) fn set_ignored(signal: i32, ignored: bool) {
-    // SAFETY: no code of ours runs in a handler.
+    // SAFETY: `SIG_IGN` and `SIG_DFL` install no handler, so no code of ours runs in one.
     unsafe { libc::signal(signal, if ignored { libc::SIG_IGN } else { libc::SIG_DFL }) };
 }
 
@@ -120,8 +122,9 @@ pub(in crate::child) fn stop_with_signal(signal: i32) {
     let _ = one.thread_block();
 }
 
-/// Dies of `signal`, as the job did. The init process of a container cannot be killed by its own
-/// signals, so it exits with 128+N instead. Leaves no core dump, because the job has left one.
+/// Kills this process with `signal`, so that it ends in the same way as the job did. The init
+/// process of a container cannot be killed by its own signals, so it exits with 128+N instead. No
+/// core dump is written, because the job has already left one.
 pub fn die_of(signal: i32) -> ! {
     let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
     let _ = nix::sys::prctl::set_dumpable(false);

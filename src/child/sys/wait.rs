@@ -30,7 +30,8 @@ fn poll_child_change(kind: libc::idtype_t, pid: i32, options: i32) -> Option<Chi
     }
 }
 
-/// The signal that has stopped this child since the last call.
+/// Returns the signal that has stopped `child` since the last call, or `None` if it was not
+/// stopped.
 pub(in crate::child) fn take_stop_signal(child: i32) -> Option<i32> {
     poll_child_change(libc::P_PID, child, libc::WSTOPPED).map(|stop| stop.status)
 }
