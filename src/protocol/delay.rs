@@ -1,4 +1,5 @@
-//! Closing a lock that Redis has forgotten, while its holder's job may still run.
+//! The request that stores a lock delay. A lock delay keeps a lock closed after Redis has forgotten
+//! the lock, because the holder's job may still be running.
 
 use super::script::DELAY;
 use super::{COMMANDS_TO_HOLD, Occupancy, split_first_word};
@@ -8,7 +9,8 @@ use crate::key::{Key, KeyNames};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// Stores a lock delay, if the node has forgotten the lock.
+/// A request that stores a lock delay if the node has forgotten the lock. The delay keeps other
+/// runs out for `length`, while the forgotten holder's job may still be running.
 pub struct StoreDelay<'a> {
     pub key: &'a Key,
     /// The lock as we last saw it.

@@ -1,10 +1,11 @@
-//! The faults for what a script finds in Redis.
+//! Builds the faults for unexpected data or behaviour that a Lua script finds in Redis.
 
 use crate::client::{Fault, FaultKind};
 use crate::escape::{escape, quote};
 use crate::key::{Key, SideKey};
 
-/// Builds the fault for a server that has run a script, but not with the result that Redis gives.
+/// Builds the fault for a server whose Lua scripts give other results than those of Redis. `step`
+/// names the action that the server failed to do.
 pub fn incompatible_server_fault(step: &str) -> Fault {
     Fault::new(
         FaultKind::NotRedis,
@@ -13,7 +14,7 @@ pub fn incompatible_server_fault(step: &str) -> Fault {
 }
 
 /// Builds the fault for a lock's key that holds other data, of the Redis type `kind`.
-pub(super) fn not_a_lock(key: &Key, kind: &str) -> Fault {
+pub(super) fn not_a_lock_fault(key: &Key, kind: &str) -> Fault {
     let article = if kind.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
     let text = format!("{key} holds {article} {}, not a lock", escape(kind.as_bytes()));
     Fault::new(FaultKind::NotALock, text)
@@ -21,7 +22,7 @@ pub(super) fn not_a_lock(key: &Key, kind: &str) -> Fault {
 }
 
 /// Builds the fault for a side key whose value redlock-run has not written.
-pub(super) fn foreign_side_key(name: &[u8], side_key: SideKey) -> Fault {
+pub(super) fn foreign_side_key_fault(name: &[u8], side_key: SideKey) -> Fault {
     let name = quote(name);
     let (what, hint) = match side_key {
         SideKey::Fence => {

@@ -1,4 +1,5 @@
-//! Recording a start of `--schedule` whose command cannot be run.
+//! The request that records a failed start: a run with `--schedule` whose command cannot be
+//! executed.
 
 use super::COMMANDS_TO_HOLD;
 use super::script::{RECORD_NOT_STARTED, to_json};
@@ -9,8 +10,9 @@ use crate::schedule::ScheduledTick;
 use crate::stored::Record;
 use redis::{Cmd, Value};
 
-/// Stores the record if the lock is free and the tick is open. The script replaces the record's
-/// fencing token.
+/// A request that records that a scheduled command could not be started. The record is stored only
+/// if the lock is free and no run has completed the tick. The script replaces the record's fencing
+/// token.
 pub struct RecordNotStarted<'a> {
     pub key: &'a Key,
     pub tick: ScheduledTick,

@@ -1,4 +1,4 @@
-//! Recording the start of a run.
+//! The request that records in Redis that a run has started.
 
 use super::script::{RECORD_START, to_json};
 use super::{COMMANDS_TO_HOLD, reply_text};
@@ -9,12 +9,14 @@ use crate::schedule::Period;
 use crate::stored::{Start, Token};
 use redis::{Cmd, Value};
 
-/// Stores the start of a run if that run holds the lock. The reply says whether it does.
+/// A request that stores the record of a run's start, but only if that run holds the lock. The
+/// reply is true if the run holds the lock.
 pub struct RecordStart<'a> {
     pub key: &'a Key,
     pub token: Token,
     pub start: &'a Start,
-    /// Set for the run of a tick, whose records live longer.
+    /// The period of `--schedule` or `--once-per`, if the run has one. The records of such a run
+    /// get a longer TTL.
     pub period: Option<Period>,
 }
 

@@ -9,7 +9,8 @@ use crate::stored::Ticket;
 use redis::{Cmd, Value};
 use std::time::Duration;
 
-/// How an attempt relates to the wait queue.
+/// How an attempt to take the lock uses the wait queue: as a newcomer, as a waiter with a ticket,
+/// or as a last try that ignores the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// The attempt has no ticket, and stays behind all waiters.
@@ -18,28 +19,29 @@ pub enum Turn {
     Last,
     Queued {
         ticket: Ticket,
-        /// The next attempt follows within this time, or the entry expires.
+        /// The longest time until our next attempt. Our entry in the wait queue expires if no
+        /// attempt follows in time.
         poll_interval: Duration,
         /// The index of the slot whose release has woken us.
         freed: Option<usize>,
-        on_grant: OnGrant,
-        /// See [`crate::stored::Waiter::details`].
+        on_grant: QueueEntryOnGrant,
+        /// The description of this waiter that is stored in its wait queue entry.
         details: String,
     },
 }
 
-/// What becomes of our entry if the node grants the lock.
+/// What happens to our entry in the wait queue if the node grants the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnGrant {
-    /// The entry stays until a [`Leave`] follows, because other nodes may refuse, replicas may not
-    /// confirm, or the next waiter has to be woken.
+pub enum QueueEntryOnGrant {
+    /// The entry stays until a separate request removes it. That is needed if other nodes may
+    /// refuse the lock, if replicas may fail to confirm it, or if the next waiter has to be woken.
     Stay,
     Leave,
 }
 
 impl Turn {
     /// `ARGV[5]` to `ARGV[9]` of the scripts that acquire.
-    pub(super) fn arguments(&self) -> [String; 5] {
+    pub(super) fn script_arguments(&self) -> [String; 5] {
         match self {
             Self::New => ["new", "", "", "", ""].map(String::from),
             Self::Last => ["last", "", "", "", ""].map(String::from),
@@ -47,7 +49,7 @@ impl Turn {
                 ticket.to_string(),
                 millis(*poll_interval).to_string(),
                 freed.map_or(0, |slot| slot + 1).to_string(),
-                if *on_grant == OnGrant::Leave { "leave" } else { "stay" }.to_owned(),
+                if *on_grant == QueueEntryOnGrant::Leave { "leave" } else { "stay" }.to_owned(),
                 details.clone(),
             ],
         }
@@ -58,11 +60,13 @@ impl Turn {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     pub rank: Rank,
-    /// How many of the first slots somebody ahead of us would take.
+    /// How many slots, counted from the first, are left to the waiters ahead of us.
     pub reserved: usize,
-    /// The time until an offer of the lock to another waiter ends. We ask again then.
+    /// If the free lock is reserved for a waiter ahead of us, the time until that reservation ends.
+    /// We ask again then, in case that waiter has died.
     pub offer_ends_in: Option<Duration>,
-    /// The waiters to whom this attempt has offered the lock. We must wake them.
+    /// The waiters ahead of us for whom this attempt has reserved the free lock. We must wake them,
+    /// so that they come and take the lock.
     pub to_wake: Vec<Ticket>,
     /// The node's time in µs, unless this user may not ask for it.
     pub now: Option<u64>,
@@ -71,8 +75,8 @@ pub struct Place {
 /// An attempt's position in the wait queue. The variants are ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// For an attempt without a ticket, nobody waits. For an attempt with a ticket, the wait queue
-    /// cannot be used.
+    /// The attempt has no place in a wait queue. If the attempt had no ticket, this means that
+    /// nobody waits. If the attempt had a ticket, this means that the wait queue cannot be used.
     NoQueue,
     /// The position in the wait queue, counted from 1.
     At(usize),
@@ -111,7 +115,7 @@ impl Place {
     }
 
     /// Whether it is another waiter's turn.
-    pub fn is_behind(&self) -> bool {
+    pub fn is_behind_another_waiter(&self) -> bool {
         self.rank > Rank::At(1)
     }
 }
@@ -146,10 +150,10 @@ impl Request for Leave<'_> {
 
 /// Who checks that a woken waiter comes to take the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WakeupChecker {
-    /// We check it ourselves, because we are waiting too.
+pub enum WakeupFollowUp {
+    /// This run checks that the woken waiter comes, because this run is waiting for the lock too.
     Ourselves,
-    /// We are leaving, so one more waiter is woken to check it.
+    /// This run is leaving, so a second waiter is woken to check that the first waiter comes.
     Another,
 }
 
@@ -157,12 +161,12 @@ pub enum WakeupChecker {
 pub fn wake_waiters<'a>(
     key: &'a Key,
     tickets: &'a [Ticket],
-    checker: WakeupChecker,
+    checker: WakeupFollowUp,
 ) -> YesNoRequest<'a> {
     YesNoRequest::new(key, move |names| {
         WAKE_WAITERS.eval_with_keys(
             key,
-            |wake| checker == WakeupChecker::Another && names.has(wake),
+            |wake| checker == WakeupFollowUp::Another && names.has(wake),
             tickets,
             names,
         )

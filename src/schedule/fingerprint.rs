@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 /// `/releases/41/bin/report`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The hash that older versions compare. It covers only the text after each argument's last
-    /// slash, which is `null` for the argument `'backup >/dev/null'`.
+    /// The hash of the command line that older versions compare. This hash covers only the text
+    /// after each argument's last slash. So of the argument `'backup >/dev/null'`, only `null` is
+    /// hashed.
     command: u64,
     /// The hash of the arguments split into shell words, with all parts of URLs. Older versions do
     /// not store it.
@@ -60,7 +61,8 @@ fn hash_base_names<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
     hash(paths.map(|path| path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)))
 }
 
-/// FNV-1a, which gives the same result in every build. Keeps the 53 bits that fit a double.
+/// Hashes `words` with FNV-1a, which gives the same result in every build. The result has only 53
+/// bits, so that a double-precision number can hold it exactly.
 pub fn hash<'a>(words: impl Iterator<Item = &'a [u8]>) -> u64 {
     let bytes = words.flat_map(|word| word.iter().chain(&[0]));
     bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct StoredSchedule {
     /// The time fields of the expression.
     pub cron: String,
-    /// The zone's name. It is only shown, because a file that Redis names must never be opened.
+    /// The name of the time zone, for display only. The name is never looked up, because that would
+    /// open a file whose name comes from Redis.
     pub zone: String,
     /// The zone as a POSIX rule.
     pub rule: String,
@@ -17,7 +18,7 @@ pub struct StoredSchedule {
     pub previous: Option<PreviousSchedule>,
 }
 
-/// The last schedule that had other ticks.
+/// The schedule that a job had before its ticks last changed, and the time of that change.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct PreviousSchedule {
     pub cron: String,
@@ -27,8 +28,8 @@ pub struct PreviousSchedule {
 }
 
 impl Schedule {
-    /// The form for a tick record. If the zone's rule is unknown, its offset at `time` stands in
-    /// for the rule.
+    /// Converts the schedule to the form that a tick record stores. If the time zone's POSIX rule
+    /// is unknown, the zone's fixed offset at `time` is stored as the rule.
     pub fn stored(&self, time: u64) -> StoredSchedule {
         let rule = self.zone.rule.clone().unwrap_or_else(|| {
             let east = self.to_zoned_time(time).map_or(0, |time| time.offset().seconds());
@@ -45,21 +46,25 @@ impl Schedule {
                 format!("<{sign}{hours:02}{minutes:02}>{west}{hours}:{minutes:02}")
             }
         });
-        let zone =
-            self.offset_if_misleading(self.zone.name.clone().unwrap_or_else(|| rule.clone()), time);
+        let zone = self.zone_name_or_offset_if_misleading(
+            self.zone.name.clone().unwrap_or_else(|| rule.clone()),
+            time,
+        );
         StoredSchedule { cron: self.text.clone(), zone, rule, previous: None }
     }
 }
 
 impl StoredSchedule {
-    /// `None` if this release cannot read the expression or the rule.
+    /// Parses the stored text back into a schedule. Returns `None` if this release cannot read the
+    /// expression or the time zone's rule.
     pub fn schedule(&self) -> Option<Schedule> {
         Some(Expression::parse(&self.cron).ok()?.in_zone(Zone::from_rule(&self.rule)?))
     }
 
-    /// Keeps `before` as the previous schedule if it has other ticks, and otherwise keeps the
-    /// previous schedule of `before`.
-    pub(super) fn replacing(self, before: Self, now: u64) -> Self {
+    /// Returns this schedule with its `previous` field set, for a record that replaces one with the
+    /// schedule `before`. If `before` has different ticks, `before` becomes the previous schedule,
+    /// changed at `now`. Otherwise the previous schedule of `before` is carried over.
+    pub(super) fn with_previous_schedule_from(self, before: Self, now: u64) -> Self {
         let has_same_ticks = (&self.cron, &self.rule) == (&before.cron, &before.rule)
             || self
                 .schedule()
@@ -114,7 +119,7 @@ mod tests {
             (("0 3 * * *", "UTC0"), ("0 3 * * *", "GMT0BST,M3.5.0/1,M10.5.0"), true),
         ] {
             assert_eq!(
-                stored(after).replacing(stored(before), NOW).previous.is_some(),
+                stored(after).with_previous_schedule_from(stored(before), NOW).previous.is_some(),
                 is_change,
                 "{after:?}"
             );

@@ -1,6 +1,6 @@
 //! The steps that can follow an attempt, and how the debug log describes them.
 
-use super::verdict::Won;
+use super::verdict::MajorityGrant;
 use crate::client::Fault;
 use crate::clock::BootTime;
 use crate::duration::show;
@@ -11,19 +11,20 @@ use crate::stored::Occupant;
 use std::fmt;
 use std::time::Duration;
 
-/// What to do next. A new attempt follows the step, unless the run starts its job or gives up.
-/// Whatever a refused attempt has won on some nodes is undone before the run sleeps, asks again or
-/// gives up.
+/// The action that a run takes after an attempt to get the lock. A new attempt follows the step,
+/// unless the run starts its job or gives up. If a refused attempt has set the lock on some nodes,
+/// the attempt is undone before the run sleeps, asks again or gives up.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Do the last checks on a grant, and then start the job.
-    Confirm(Won),
-    /// Ask again at once, because the last attempt's [`Aim`] or its remembered holder no longer
-    /// applies.
+    Confirm(MajorityGrant),
+    /// Send another attempt at once. This step follows when there was no outer run to join, or when
+    /// the holder that we remembered no longer matters.
     AskAgain,
     /// Ask at once for another slot.
     NextSlot,
-    /// Draw a ticket, and ask again at once. That attempt enters the wait queue.
+    /// Create a ticket for the wait queue, and send another attempt at once. That attempt enters
+    /// the wait queue.
     Enqueue(Refusal),
     /// Sleep until a release wakes us, or until it is time to ask anyway.
     Sleep(Refusal),
@@ -41,25 +42,25 @@ pub(super) enum Step {
     Fail(Fault),
     /// Store a lock delay of this length for the holder that Redis has forgotten.
     StoreDelay(Box<Occupancy>, Duration),
-    /// Release our earlier attempt with this index among the unconfirmed ones. The vote then counts
-    /// as split.
+    /// Release the lock that one of our earlier attempts still holds on some nodes, and then retry
+    /// as after a split vote. The number is an index into the list of unconfirmed attempts.
     UndoEarlier(usize),
-    /// The node with this index has met our own attempt. Find out whether that node belongs to the
-    /// cluster of another node.
+    /// The node with this index already had the value of our own attempt, so two addresses lead to
+    /// the same key. Find out whether that node and another node belong to one cluster.
     MergeNodes(usize),
     /// Give up for this reason.
     GiveUp(NotAcquired),
 }
 
-/// Describes a lock that has no available slot now.
+/// Why a run cannot have any slot of the lock now, and where the run can wait for a release.
 #[derive(Debug)]
 pub(super) struct Refusal {
     pub(super) occupancy: Box<Occupancy>,
     /// The index of the node on which to listen for the release.
     pub(super) node: usize,
-    /// Set if no majority has confirmed the holder, whose value may be left over from a released
-    /// lock. A run that gives up then reports this fault, because it must not skip its job
-    /// silently.
+    /// The fault to report if the run gives up, when no majority has confirmed the holder. Such a
+    /// holder's value may be left over from a released lock. Reporting the lock as busy could then
+    /// skip the job silently although the lock was free.
     pub(super) fault_if_unconfirmed: Option<Fault>,
 }
 
@@ -69,7 +70,8 @@ impl From<Refusal> for NotAcquired {
     }
 }
 
-/// Unlike `Debug`, this shows no token.
+/// Describes the step for the debug log. Unlike the `Debug` output, this text contains no lock
+/// token.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

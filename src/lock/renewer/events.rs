@@ -17,11 +17,12 @@ pub enum LeaseEvent {
     /// The lease expired without a reply from Redis, so another run may have the lock. Sent only if
     /// the job may outlive its lease. If a later renewal succeeds, the lock was never lost.
     Lapsed,
-    /// `redlock-run stop` has asked this run to end. Repeated with each renewal.
+    /// `redlock-run stop` has asked this run to end its job. The renewer repeats this event with
+    /// each renewal.
     ToStop(StopKind),
     /// The lock is definitely gone. The renewer ends.
     Lost,
-    /// Follows [`Self::Lost`].
+    /// Says who holds the lock now that we have lost it. This event follows [`Self::Lost`].
     NewOwner(NewOwner),
     /// The renewer thread panicked, so the lease is no longer extended.
     RenewerDied,

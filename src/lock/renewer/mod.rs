@@ -1,12 +1,12 @@
-//! Keeps the lease while the job runs. This file is the main thread's side, `thread.rs` sends the
-//! renewals, and `timer.rs` decides when.
+//! Keeps the lock's lease alive while the job runs. This file is the interface for the main thread.
+//! `thread.rs` sends the renewals, and `timer.rs` decides when they are due.
 
 mod events;
 mod thread;
 mod timer;
 
 pub use events::{LeaseEvent, NewOwner};
-pub use thread::OnExtended;
+pub use thread::LeaseExtendedCallback;
 pub use timer::AtLeaseEnd;
 
 use super::options::{Held, LockOptions};
@@ -29,8 +29,9 @@ const SPAWN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Renews a lock while its job runs.
 ///
-/// The thread starts only when it has work, so short jobs need none. It locks `nodes` only during a
-/// request, so [`Self::stop`] can normally take the nodes without waiting for the thread.
+/// The renewer's thread starts only when it has work, so short jobs need no thread. The thread
+/// holds the mutex around the nodes only during a request, so stopping the renewer normally does
+/// not have to wait for the thread.
 pub struct Renewer {
     /// The state with which the thread starts. The thread gets a copy, because starting it may
     /// fail.
@@ -93,24 +94,26 @@ impl Renewer {
 
     /// Makes the thread record the start of the run, unless the job ends almost at once.
     pub fn record_start(&mut self) {
-        self.thread.start_recorder = StartRecorder::due_soon();
+        self.thread.start_recorder = StartRecorder::due_after_min_run_time();
         self.start_deadline = self.start_deadline.min(Some(self.thread.start_recorder.due));
     }
 
-    /// Makes the thread ask for no time beyond `end`. The leases that it reports still have their
-    /// full length, so no job may rely on them.
-    pub(super) fn renew_only_until(&mut self, end: BootTime) {
+    /// Limits all renewals so that the lock expires at `end` at the latest. The leases that the
+    /// thread reports are not shortened to match, so this must not be used while a job relies on
+    /// those leases.
+    pub(super) fn cap_lock_expiry_at(&mut self, end: BootTime) {
         self.thread.renew_until = end;
     }
 
-    /// When [`Self::start`] has to be called.
+    /// The time at which the main thread must start the renewer's thread. This is `BootTime::NEVER`
+    /// once the thread is running.
     pub fn start_deadline(&self) -> BootTime {
         self.start_deadline.unwrap_or(BootTime::NEVER)
     }
 
     /// Starts the thread. If that fails for lack of resources, [`Self::start_deadline`] returns the
     /// time to retry.
-    pub fn start(&mut self, publish_lease: OnExtended) {
+    pub fn start(&mut self, publish_lease: LeaseExtendedCallback) {
         let thread = self.thread.clone();
         let started = spawn_with_signals_blocked("renewer", move || thread.run(&publish_lease));
         self.start_deadline = started.is_err().then(|| BootTime::now() + SPAWN_RETRY_DELAY);

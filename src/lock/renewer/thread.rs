@@ -11,10 +11,10 @@ use crate::lease::Lease;
 use crate::lock::inspect::inspect;
 use crate::lock::options::{Held, LockOptions};
 use crate::lock::round::{
-    count_votes, count_votes_with, is_decided, successful_answers, too_few_answers, vote,
+    count_votes, count_votes_with, is_decided, successful_answers, too_few_answers_fault, vote,
 };
 use crate::lock::start_record::StartRecorder;
-use crate::protocol::{Extend, Ownership, Repair, Repaired};
+use crate::protocol::{Extend, Ownership, Repair, RepairReply};
 use crate::stored::Occupant;
 use log::debug;
 use nix::sys::eventfd::EventFd;
@@ -22,13 +22,14 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A lock of `acquire --keep-alive` is restored on a node only after this time, which is longer
-/// than `redlock-run release` retries. Otherwise we could undo a release that has reached only that
-/// node so far.
+/// How long `acquire --keep-alive` waits before it restores its lock on a node that lacks the lock.
+/// The delay is longer than `redlock-run release` retries. Otherwise we could undo a release that
+/// has reached only that node so far.
 const KEEP_ALIVE_RESTORE_DELAY: Duration = Duration::from_secs(15);
 
-/// Called with each extended lease, at once and in the renewer's thread.
-pub type OnExtended = Box<dyn Fn(Lease) + Send>;
+/// A callback that receives each extended lease. The renewer's thread calls it as soon as a
+/// majority has confirmed the renewal.
+pub type LeaseExtendedCallback = Box<dyn Fn(Lease) + Send>;
 
 #[derive(Clone)]
 pub(super) struct RenewerThread {
@@ -61,12 +62,19 @@ enum RenewalOutcome {
 impl RenewerThread {
     /// Renews the lease until the renewer is stopped, the lock is lost, or the job must end because
     /// its lease is running out.
-    pub(super) fn run(mut self, publish_lease: &OnExtended) {
+    pub(super) fn run(mut self, publish_lease: &LeaseExtendedCallback) {
         let mut subscriptions = Subscriptions::default();
-        while let Ok(wakeup) = self.sleep(&subscriptions) {
+        while let Ok(wakeup) = self.sleep_until_next_task(&subscriptions) {
             let now = BootTime::now();
-            let task = self.timer.task(wakeup, &self.held.lease, self.start_recorder.due, now);
-            if task != RenewerTask::Quit && self.timer.take_new_lapse(&self.held.lease, now) {
+            let task = self.timer.task_after_wakeup(
+                wakeup,
+                &self.held.lease,
+                self.start_recorder.due,
+                now,
+            );
+            if task != RenewerTask::Quit
+                && self.timer.take_unreported_lease_expiry(&self.held.lease, now)
+            {
                 self.events.send(LeaseEvent::Lapsed);
             }
             let nodes = Arc::clone(&self.nodes);
@@ -79,7 +87,9 @@ impl RenewerThread {
                 RenewerTask::Check => {
                     self.renew_or_check(nodes, Extend::CHECK_ONLY, wakeup, publish_lease)
                 }
-                RenewerTask::Renew => self.renew_or_check(nodes, self.ttl(), wakeup, publish_lease),
+                RenewerTask::Renew => {
+                    self.renew_or_check(nodes, self.ttl_for_next_request(), wakeup, publish_lease)
+                }
             };
             if outcome.is_break() {
                 return;
@@ -90,20 +100,29 @@ impl RenewerThread {
 
     /// Sleeps until a request is due, or until a notification has come and the rate limit allows a
     /// check.
-    fn sleep(&mut self, subscriptions: &Subscriptions) -> Result<Wakeup, Interrupted> {
+    fn sleep_until_next_task(
+        &mut self,
+        subscriptions: &Subscriptions,
+    ) -> Result<Wakeup, Interrupted> {
         let until = self.timer.next_wakeup(self.start_recorder.due);
         if !subscriptions.was_notified
             && !sleep_until_readable(&subscriptions.sockets, until, &mut self.stop)?
         {
             return Ok(Wakeup::Timer);
         }
-        sleep_until(self.timer.earliest_check(), &mut self.stop)?;
+        sleep_until(self.timer.earliest_check_time(), &mut self.stop)?;
         Ok(Wakeup::Notification)
     }
 
     fn record_start(&mut self, nodes: &mut Nodes) -> ControlFlow<()> {
         let until = self.timer.next_renewal();
-        match self.start_recorder.record(nodes, &self.options, &self.held, until, &mut self.stop) {
+        match self.start_recorder.send_start_record(
+            nodes,
+            &self.options,
+            &self.held,
+            until,
+            &mut self.stop,
+        ) {
             Ok(()) => ControlFlow::Continue(()),
             Err(Interrupted) => ControlFlow::Break(()),
         }
@@ -116,24 +135,29 @@ impl RenewerThread {
         nodes: &mut Nodes,
         ttl: Duration,
         wakeup: Wakeup,
-        publish_lease: &OnExtended,
+        publish_lease: &LeaseExtendedCallback,
     ) -> ControlFlow<()> {
         if self.timer.should_subscribe() {
             nodes.request_subscriptions();
         }
         let lease = self.held.lease;
         let now = BootTime::now();
-        match self.extend(nodes, ttl, now + lease.renewal_timeout(now), publish_lease) {
+        match self.extend_lease_on_nodes(
+            nodes,
+            ttl,
+            now + lease.renewal_timeout(now),
+            publish_lease,
+        ) {
             Ok(RenewalOutcome::Yes) => {
                 debug!(
                     "the lock is ours for {} more",
                     show(self.held.lease.valid_until.after(BootTime::now()))
                 );
-                self.timer.after_success(wakeup, &self.held.lease, BootTime::now());
+                self.timer.schedule_after_success(wakeup, &self.held.lease, BootTime::now());
             }
             Ok(RenewalOutcome::Unknown(fault)) => {
                 debug!("cannot renew the lock: {fault}");
-                let failures = self.timer.after_failure(&lease, BootTime::now());
+                let failures = self.timer.schedule_retry_and_count_failure(&lease, BootTime::now());
                 self.events.send(LeaseEvent::Failing(fault, failures));
             }
             Ok(RenewalOutcome::Lost) => {
@@ -147,7 +171,7 @@ impl RenewerThread {
     }
 
     /// The TTL to ask for now. It is at least a millisecond, because Redis stores no key for less.
-    fn ttl(&self) -> Duration {
+    fn ttl_for_next_request(&self) -> Duration {
         self.options
             .timing
             .ttl()
@@ -155,15 +179,16 @@ impl RenewerThread {
             .max(Duration::from_millis(1))
     }
 
-    fn extend(
+    fn extend_lease_on_nodes(
         &mut self,
         nodes: &mut Nodes,
         ttl: Duration,
         limit: BootTime,
-        publish_lease: &OnExtended,
+        publish_lease: &LeaseExtendedCallback,
     ) -> Result<RenewalOutcome, Interrupted> {
-        // A node that was down during the attempt may only now turn out to be a cluster. A merge
-        // renumbers the nodes.
+        // A node that was down when we took the lock may only now turn out to belong to the same
+        // cluster as another node. Merging the two renumbers the nodes, so the stored node indexes
+        // become invalid.
         if nodes.merge_if_due(&mut self.stop)? {
             self.nodes_without_lock.clear();
         }
@@ -202,7 +227,7 @@ impl RenewerThread {
             if self.held.joined {
                 // A node that newly lacks our token may still have the outer run's lock. Ask again,
                 // and this time join the lock there.
-                return self.extend(nodes, ttl, limit, publish_lease);
+                return self.extend_lease_on_nodes(nodes, ttl, limit, publish_lease);
             } else if self.options.holder.keep_alive {
                 self.no_restore_before = BootTime::now() + KEEP_ALIVE_RESTORE_DELAY;
             }
@@ -210,16 +235,17 @@ impl RenewerThread {
         match tally.outcome() {
             Some(true) => {
                 let replies = round.answers.replies().copied();
-                // Only a majority counts: a node that has missed the end of a stopped run keeps
-                // that request.
+                // Obey a request to stop only if a majority of the nodes has it. A single node may
+                // still have an old request, because the node missed the end of a run that was
+                // stopped earlier.
                 let mut requests: Vec<_> = replies.filter_map(Ownership::stop_request).collect();
                 requests.sort_unstable();
                 if let Some(kind) = requests.into_iter().nth_back(nodes.quorum().needed() - 1) {
                     self.events.send(LeaseEvent::ToStop(kind));
                 }
                 let joined = |answer: &Answer<Ownership>| answer.reply.has_joined();
-                // Only the outer run restores a lock that we have joined, and our next renewal
-                // joins it again.
+                // Do not restore a lock that we have only joined. The outer run restores that lock,
+                // and our next renewal then joins it again.
                 let may_restore = BootTime::now() >= self.no_restore_before;
                 if may_restore
                     && !self.nodes_without_lock.is_empty()
@@ -230,7 +256,7 @@ impl RenewerThread {
                 Ok(RenewalOutcome::Yes)
             }
             Some(false) => Ok(RenewalOutcome::Lost),
-            None => Ok(RenewalOutcome::Unknown(too_few_answers(round.answers))),
+            None => Ok(RenewalOutcome::Unknown(too_few_answers_fault(round.answers))),
         }
     }
 
@@ -241,7 +267,7 @@ impl RenewerThread {
             mode: &self.options.mode,
             token: self.held.value.token(),
             value: Some(&self.held.value),
-            ttl: self.ttl(),
+            ttl: self.ttl_for_next_request(),
             fencing: self.held.fencing,
             newest: None,
         };
@@ -250,7 +276,7 @@ impl RenewerThread {
         });
         nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         let restored = |index: &usize| match &round.answers[*index] {
-            Some(Ok(answer)) => answer.reply != Repaired::NotOurs,
+            Some(Ok(answer)) => answer.reply != RepairReply::NotOurs,
             _ => false,
         };
         if self.nodes_without_lock.iter().any(restored) {

@@ -1,4 +1,5 @@
-//! When the renewer sends which request. Sends nothing and reads no clock.
+//! Decides when the renewer's thread wakes up and which request it then sends. This file sends
+//! nothing and reads no clock.
 
 use crate::backoff::Backoff;
 use crate::clock::BootTime;
@@ -20,8 +21,8 @@ pub enum AtLeaseEnd {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChangeDetection {
     Notifications,
-    /// A reader does not subscribe, because each renewal of a reader changes the key and would
-    /// notify all the others.
+    /// The renewer learns of changes only from its renewals. Readers use this, because each renewal
+    /// of a reader changes the key and would notify all other readers.
     Polling,
 }
 
@@ -36,11 +37,13 @@ pub(super) enum Wakeup {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RenewerTask {
-    /// The job is being terminated, so a longer lease would be of no use.
+    /// End the renewer's thread. The job is already being terminated, so a longer lease would be of
+    /// no use.
     Quit,
     RecordStart,
-    /// Ask whether the lock is still ours, without changing it. A renewal would change the key, so
-    /// an outer and a nested run would notify each other endlessly.
+    /// Ask whether the lock is still ours, without changing the key. This follows a notification. A
+    /// renewal would change the key and cause another notification, so an outer and a nested run
+    /// would notify each other endlessly.
     Check,
     Renew,
 }
@@ -55,15 +58,16 @@ pub(super) struct RenewalTimer {
     retry_delays: Backoff,
     /// The end of the lease has been reported, and no request has succeeded since.
     has_lapsed: bool,
-    /// Limits the rate of needless checks, which a nested run causes, or a proxy that disconnects
-    /// after each reply.
+    /// The growing delays between checks that notifications trigger. They limit needless checks,
+    /// which are caused by the renewals of a nested run, or by a proxy that disconnects after each
+    /// reply.
     check_delays: Backoff,
     no_check_before: BootTime,
 }
 
 impl RenewalTimer {
-    /// The first renewal comes in half the usual time, because renewing also subscribes to change
-    /// notifications.
+    /// Creates the timer for a new lease. The first renewal is due after half the usual interval,
+    /// because that renewal also subscribes to notifications about changes of the lock.
     pub(super) fn new(
         timing: &Timing,
         lease: &Lease,
@@ -86,19 +90,19 @@ impl RenewalTimer {
         self.next_renewal
     }
 
-    /// Until when to sleep unless a notification comes. The record of the run's start is due at
-    /// `start_record_due`.
+    /// Returns the time until which the renewer sleeps unless a notification comes. That is the
+    /// next renewal, or `start_record_due` if the record of the run's start must be sent earlier.
     pub(super) fn next_wakeup(&self, start_record_due: BootTime) -> BootTime {
         self.next_renewal.min(self.start_record_time(start_record_due))
     }
 
     /// The earliest time at which a notification may be followed by a request.
-    pub(super) fn earliest_check(&self) -> BootTime {
+    pub(super) fn earliest_check_time(&self) -> BootTime {
         self.no_check_before.min(self.next_renewal)
     }
 
-    /// Returns when to send the record of the start. That is never while renewals fail, because the
-    /// record must take no time from their retries.
+    /// Returns when to send the record of the run's start. While renewals are failing, the result
+    /// is `BootTime::NEVER`, because the record must not take time away from their retries.
     const fn start_record_time(&self, start_record_due: BootTime) -> BootTime {
         if self.failures == 0 { start_record_due } else { BootTime::NEVER }
     }
@@ -107,7 +111,7 @@ impl RenewalTimer {
     ///
     /// A renewal that is due is never replaced by a check, because constant notifications would
     /// then let the lease run out.
-    pub(super) fn task(
+    pub(super) fn task_after_wakeup(
         &self,
         wakeup: Wakeup,
         lease: &Lease,
@@ -126,8 +130,9 @@ impl RenewalTimer {
         }
     }
 
-    /// Returns true once for each lease that has run out.
-    pub(super) fn take_new_lapse(&mut self, lease: &Lease, now: BootTime) -> bool {
+    /// Whether `lease` has run out and that has not been reported yet. The lapse then counts as
+    /// reported, so this returns true only once until a request succeeds again.
+    pub(super) fn take_unreported_lease_expiry(&mut self, lease: &Lease, now: BootTime) -> bool {
         now >= lease.valid_until && !std::mem::replace(&mut self.has_lapsed, true)
     }
 
@@ -139,7 +144,7 @@ impl RenewalTimer {
 
     /// Schedules the next request after a majority has confirmed the lock. `lease` is the present
     /// lease, which a renewal may just have extended.
-    pub(super) fn after_success(&mut self, wakeup: Wakeup, lease: &Lease, now: BootTime) {
+    pub(super) fn schedule_after_success(&mut self, wakeup: Wakeup, lease: &Lease, now: BootTime) {
         self.failures = 0;
         self.has_lapsed = false;
         self.retry_delays.reset();
@@ -155,7 +160,7 @@ impl RenewalTimer {
 
     /// Schedules a retry after too few nodes have answered. `lease` is the lease from before the
     /// request. Returns the number of failures in a row.
-    pub(super) fn after_failure(&mut self, lease: &Lease, now: BootTime) -> u32 {
+    pub(super) fn schedule_retry_and_count_failure(&mut self, lease: &Lease, now: BootTime) -> u32 {
         self.failures += 1;
         // The first retry comes at once, because most failures are a connection that was cut while
         // it was idle.
@@ -201,18 +206,21 @@ mod tests {
             let words: Vec<_> = event.split(' ').collect();
             let now = at(words[0].parse().expect("a time"));
             let wakeup = if words[1] == "timer" { Wakeup::Timer } else { Wakeup::Notification };
-            let task = timer.task(wakeup, &lease, record_due, now);
-            let lapse = if timer.take_new_lapse(&lease, now) { "Lapsed+" } else { "" };
+            let task = timer.task_after_wakeup(wakeup, &lease, record_due, now);
+            let lapse =
+                if timer.take_unreported_lease_expiry(&lease, now) { "Lapsed+" } else { "" };
             let plain = if timer.should_subscribe() { "" } else { "-unsubscribed" };
             tasks.push(format!("{lapse}{task:?}{plain}"));
             match task {
                 RenewerTask::Quit => break,
                 RenewerTask::RecordStart => record_due = BootTime::NEVER,
-                _ if words[2] == "fails" => drop(timer.after_failure(&lease, now)),
-                RenewerTask::Check => timer.after_success(wakeup, &lease, now),
+                _ if words[2] == "fails" => {
+                    drop(timer.schedule_retry_and_count_failure(&lease, now))
+                }
+                RenewerTask::Check => timer.schedule_after_success(wakeup, &lease, now),
                 RenewerTask::Renew => {
                     lease = timing.lease(now);
-                    timer.after_success(wakeup, &lease, now);
+                    timer.schedule_after_success(wakeup, &lease, now);
                 }
             }
         }
@@ -272,10 +280,10 @@ mod tests {
         let lease = timing.lease(at(0));
         let mut timer =
             RenewalTimer::new(&timing, &lease, AtLeaseEnd::JobEnds, ChangeDetection::Notifications);
-        assert_eq!(timer.earliest_check(), at(0));
-        (0..10).for_each(|_| timer.after_success(Wakeup::Notification, &lease, at(1000)));
-        assert!(timer.earliest_check() > at(2000));
-        timer.after_success(Wakeup::Notification, &lease, at(8000));
-        assert_eq!(timer.earliest_check(), lease.renew_at);
+        assert_eq!(timer.earliest_check_time(), at(0));
+        (0..10).for_each(|_| timer.schedule_after_success(Wakeup::Notification, &lease, at(1000)));
+        assert!(timer.earliest_check_time() > at(2000));
+        timer.schedule_after_success(Wakeup::Notification, &lease, at(8000));
+        assert_eq!(timer.earliest_check_time(), lease.renew_at);
     }
 }
