@@ -13,12 +13,13 @@ type NodeAnswer<T> = Option<Result<Answer<T>, Fault>>;
 pub struct Answers<T>(Vec<NodeAnswer<T>>);
 
 impl<T> Answers<T> {
-    /// Returns the answers of this number of nodes, none of which has answered yet.
+    /// Creates the answers for `nodes` nodes, none of which has answered yet.
     pub fn pending(nodes: usize) -> Self {
         (0..nodes).map(|_| None).collect()
     }
 
-    /// The majority of all nodes, including those that have failed or were not asked.
+    /// Returns the quorum (the required majority) of all nodes. Nodes that have failed or were not
+    /// asked count towards the total.
     pub const fn quorum(&self) -> Quorum {
         Quorum::of(self.0.len())
     }
@@ -39,7 +40,8 @@ impl<T> Answers<T> {
         self.quorum().is_reached_by(answers.filter(|answer| counts(*answer)).count())
     }
 
-    /// Whether a majority has given a reply or a definite refusal.
+    /// Whether a majority of the nodes has given either a reply or a refusal that a retry would not
+    /// change.
     pub fn majority_has_replied(&self) -> bool {
         self.has_majority(|answer| !answer.is_err_and(|fault| fault.kind.is_temporary()))
     }

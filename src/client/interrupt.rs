@@ -1,12 +1,14 @@
-//! Waiting, and what can end a wait early.
+//! Functions that sleep or poll until a deadline, and the [`Interrupt`] trait, which can end such a
+//! wait early.
 
 use crate::clock::BootTime;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-/// What can end a wait before its deadline. The wait watches [`Interrupt::fd`], and when that is
-/// readable it asks [`Interrupt::interrupted`].
+/// An event source that can end a wait before its deadline. The waiting code polls
+/// [`Interrupt::fd`]. When that descriptor is readable, it calls [`Interrupt::interrupted`] to
+/// learn whether to stop.
 pub trait Interrupt {
     /// Returns the descriptor to watch, or `None` if nothing interrupts the wait.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
@@ -33,11 +35,12 @@ impl Interrupt for NoInterrupt {
     }
 }
 
-/// The interrupt came before the answers.
+/// The error of a wait that an [`Interrupt`] has ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interrupted;
 
-/// Waits until `until`. Looks for the interrupt even if that moment has passed.
+/// Sleeps until the time `until`, unless `interrupt` ends the sleep. The interrupt is checked once
+/// even if that time has already passed.
 pub fn sleep_until(until: BootTime, interrupt: &mut dyn Interrupt) -> Result<(), Interrupted> {
     sleep_until_readable(&[], until, interrupt).map(drop)
 }

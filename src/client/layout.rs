@@ -1,26 +1,27 @@
-//! Which master of a cluster has which hash slots, and whether a pass over all keys can have missed
-//! some that moved.
+//! Finds out which master of a cluster owns which hash slots. Comparing two such layouts shows
+//! whether a scan of all keys may have missed keys that moved between masters.
 
 use super::address::Endpoint;
 use super::bulk::Server;
-use super::cluster::{Cluster, ClusterMember, preferred_hosts};
+use super::cluster::{Cluster, ClusterMember, preferred_hosts_by_server_id};
 use super::fault::{Fault, FaultKind};
 use super::interrupt::Interrupt;
 use super::nodes::Nodes;
-use super::request::{CLUSTER_NODES, ServerQuestion};
+use super::request::{CLUSTER_NODES, ServerQuery};
 use super::topology::cluster_of;
 use crate::clock::BootTime;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-const HASH_SLOTS: usize = 16384;
+const CLUSTER_HASH_SLOT_COUNT: usize = 16384;
 
-const PREFERRED_HOSTS: ServerQuestion<HashMap<String, String>> = ServerQuestion {
+const PREFERRED_HOSTS_QUERY: ServerQuery<HashMap<String, String>> = ServerQuery {
     command: &["cluster"],
     words: &["SHARDS"],
-    read: |reply| Ok(preferred_hosts(reply)),
+    read: |reply| Ok(preferred_hosts_by_server_id(reply)),
 };
 
-/// The masters that may have keys, as they describe themselves at one moment.
+/// A snapshot of a cluster: the masters that may have keys, and the hash slots of each, as the
+/// masters themselves report them.
 pub struct Layout {
     /// The masters, each with the endpoint at which we reach it.
     masters: Vec<ClusterMember>,
@@ -28,19 +29,20 @@ pub struct Layout {
     owners: Vec<Option<usize>>,
 }
 
-/// The hash slots that moved or were open during a pass, each with the ids of the masters that it
-/// was seen on.
+/// The hash slots that moved or were migrating during one scan of all keys. Each hash slot is
+/// stored with the ids of the masters on which it was seen.
 #[derive(Debug)]
 pub struct Moves {
     hash_slots: BTreeMap<usize, Vec<String>>,
-    /// A master has a new epoch. That is the only sign of a hash slot that has moved away and back.
+    /// True if the highest configuration epoch of the masters has changed during the scan. That is
+    /// the only sign of a hash slot that has moved away and back.
     has_new_epoch: bool,
 }
 
 impl Layout {
-    /// Returns the layout of the node at `index`, or `None` if that node is a single server. Each
-    /// master is asked, because the other servers learn late of a hash slot that has moved, and
-    /// never of a hash slot that is open.
+    /// Asks the cluster of the node at `index` for its layout. Returns `None` if that node is a
+    /// single server. Every master is asked, because the other servers learn late that a hash slot
+    /// has moved, and never learn that one is still migrating.
     pub fn of(
         nodes: &mut Nodes,
         index: usize,
@@ -49,18 +51,22 @@ impl Layout {
         let Some(cluster) = cluster_of(nodes, index, BootTime::NEVER, interrupt)? else {
             return Ok(None);
         };
-        // Redis 6 lacks the command, and earlier releases did not need the permission.
-        let hosts =
-            nodes.ask_one(index, PREFERRED_HOSTS, BootTime::NEVER, interrupt)?.unwrap_or_default();
+        // Ignore a failure of `CLUSTER SHARDS`. Redis 6 lacks that command, and users of earlier
+        // releases may lack the permission for it.
+        let hosts = nodes
+            .ask_one(index, PREFERRED_HOSTS_QUERY, BootTime::NEVER, interrupt)?
+            .unwrap_or_default();
         let mut by_name = false;
         loop {
             let locate = |nodes: &Nodes, member: &ClusterMember| {
-                let preferred = hosts.get(&member.id).map(|host| member.endpoint_at_host(host));
-                let endpoint = preferred.or_else(|| member.endpoint_by_name().filter(|_| by_name));
+                let preferred = hosts.get(&member.id).map(|host| member.endpoint_with_host(host));
+                let endpoint =
+                    preferred.or_else(|| member.endpoint_with_announced_name().filter(|_| by_name));
                 match endpoint.unwrap_or_else(|| member.endpoint.clone()) {
-                    Endpoint::Tcp(host, port) => {
-                        nodes.nodes[index].connection.location.endpoint_from_cluster(&host, port)
-                    }
+                    Endpoint::Tcp(host, port) => nodes.nodes[index]
+                        .connection
+                        .location
+                        .endpoint_defaulting_to_current_host(&host, port),
                     other => other,
                 }
             };
@@ -77,7 +83,7 @@ impl Layout {
                 .collect::<Result<Vec<_>, Fault>>()
             {
                 Ok(views) => {
-                    let mut layout = Self::from_views(&views);
+                    let mut layout = Self::from_reports_of_masters(&views);
                     for master in &mut layout.masters {
                         master.endpoint = locate(nodes, master);
                     }
@@ -91,8 +97,9 @@ impl Layout {
         }
     }
 
-    /// Joins what the masters say. The endpoints are still those of `CLUSTER NODES`.
-    fn from_views(views: &[Cluster]) -> Self {
+    /// Builds one layout from the replies of all masters to `CLUSTER NODES`. The endpoints in the
+    /// result are still those from the replies, and the caller must adjust them.
+    fn from_reports_of_masters(views: &[Cluster]) -> Self {
         let mut newest: BTreeMap<&str, &ClusterMember> = BTreeMap::new();
         for member in views.iter().flat_map(|view| &view.0) {
             let rank = |member: &ClusterMember| (member.has_flag("myself"), member.epoch);
@@ -101,7 +108,8 @@ impl Layout {
                 *known = member;
             }
         }
-        // A new master has keys as soon as its first hash slot is open.
+        // Include masters that own no hash slot yet but are importing one, because such a master
+        // has keys as soon as the migration begins.
         let importing: BTreeSet<_> = newest
             .values()
             .flat_map(|member| &member.migrating)
@@ -113,7 +121,7 @@ impl Layout {
         };
         let mut masters: Vec<_> = newest.values().copied().filter(has_keys).cloned().collect();
         masters.sort_by_key(|master| master.epoch);
-        let mut owners = vec![None; HASH_SLOTS];
+        let mut owners = vec![None; CLUSTER_HASH_SLOT_COUNT];
         for (at, master) in masters.iter().enumerate() {
             for range in &master.hash_slots {
                 let range = usize::from(*range.start())..=usize::from(*range.end());
@@ -129,7 +137,7 @@ impl Layout {
 
     /// Returns the id of the master that has this hash slot, and then the id of the master to which
     /// the slot is migrating.
-    fn master_ids_for(&self, hash_slot: usize) -> impl Iterator<Item = &String> {
+    fn owner_and_importer_ids(&self, hash_slot: usize) -> impl Iterator<Item = &String> {
         let owner = self.owners[hash_slot].map(|at| &self.masters[at]);
         let migration = owner.and_then(|owner| {
             owner.migrating.iter().find(|migration| usize::from(migration.hash_slot) == hash_slot)
@@ -140,12 +148,16 @@ impl Layout {
             .chain(migration.map(|migration| &migration.new_master_id))
     }
 
-    /// What has moved between this layout and a `later` one.
+    /// Returns the hash slots that have moved or were migrating between this layout and a `later`
+    /// one.
     pub fn slot_moves_until(&self, later: &Self) -> Moves {
         let mut hash_slots = BTreeMap::new();
-        for hash_slot in 0..HASH_SLOTS {
+        for hash_slot in 0..CLUSTER_HASH_SLOT_COUNT {
             let mut master_ids: Vec<&String> = Vec::new();
-            for master_id in self.master_ids_for(hash_slot).chain(later.master_ids_for(hash_slot)) {
+            for master_id in self
+                .owner_and_importer_ids(hash_slot)
+                .chain(later.owner_and_importer_ids(hash_slot))
+            {
                 if !master_ids.contains(&master_id) {
                     master_ids.push(master_id);
                 }
@@ -160,11 +172,12 @@ impl Layout {
 }
 
 impl Moves {
-    /// Whether the pass with these moves, together with the `previous` pass, has seen every key.
+    /// Whether the scan during which these moves happened, together with the `previous` scan, has
+    /// seen every key.
     ///
-    /// A pass can miss only a key that moves during it. A key that makes one move cannot do so
-    /// during both passes, so two passes are enough even in the middle of a long resharding, unless
-    /// a hash slot makes two different moves.
+    /// A scan can miss only a key that moves during that scan. A key that moves once cannot do so
+    /// during both scans. So two scans are enough even in the middle of a long resharding, unless a
+    /// hash slot makes two different moves.
     pub fn all_keys_were_seen(&self, previous: Option<&Self>) -> bool {
         let Some(previous) = previous else {
             return self.hash_slots.is_empty() && !self.has_new_epoch;
@@ -192,7 +205,7 @@ mod tests {
             let text: String = ["a", "b", "c"].into_iter().enumerate().map(line).collect();
             Cluster::parse(&Value::BulkString(text.into())).unwrap()
         };
-        Layout::from_views(&[view(0), view(1), view(2)])
+        Layout::from_reports_of_masters(&[view(0), view(1), view(2)])
     }
 
     #[test]

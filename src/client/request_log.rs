@@ -2,7 +2,7 @@
 //! show no argument and no value, because arguments and values contain tokens and passwords.
 
 use super::connection::RawAnswer;
-use super::error_reply::fault_of;
+use super::error_reply::fault_from_error_reply;
 use super::fault::Fault;
 use crate::clock::BootTime;
 use crate::duration::millis;
@@ -10,15 +10,18 @@ use log::{Level, debug, log_enabled};
 use redis::{Arg, Cmd, Value};
 use std::fmt::Display;
 
-/// The longest first word of a script's reply, such as `inside a reader`.
+/// The maximum length in bytes of the status word of a script's reply, such as `inside a reader`.
+/// The debug log does not show a longer text.
 const MAX_REPLY_WORD_BYTES: usize = 16;
 
-/// The request of one node that has no answer yet. It is empty while the debug log is off.
+/// Writes one node's requests and answers to the debug log, and remembers the request that has no
+/// answer yet. It remembers nothing while the debug log is off.
 #[derive(Default)]
 pub(super) struct RequestLog(Option<LoggedRequest>);
 
 struct LoggedRequest {
-    /// As in `script acquire to 127.0.0.1:6379`.
+    /// The request and its destination as the log shows them, such as
+    /// `script acquire to 127.0.0.1:6379`.
     description: String,
     since: BootTime,
 }
@@ -56,8 +59,8 @@ fn millis_since(since: BootTime) -> u64 {
     millis(BootTime::now().after(since))
 }
 
-/// The name of the command, or that of its script, which `build.rs` has put into a comment at the
-/// script's end.
+/// Returns the name of a command for the debug log. For a script, it returns the script's name,
+/// which `build.rs` has put into a comment at the script's end.
 fn command_name(command: &Cmd) -> String {
     let mut words = command.args_iter().map(|argument| match argument {
         Arg::Simple(word) => String::from_utf8_lossy(word),
@@ -78,7 +81,7 @@ fn describe_reply(reply: &Value) -> String {
     };
     let first = if let Value::Array(items) = reply { items.first() } else { Some(reply) };
     match (reply, first) {
-        (Value::ServerError(error), _) => format!("error ({})", fault_of(error)),
+        (Value::ServerError(error), _) => format!("error ({})", fault_from_error_reply(error)),
         (Value::Nil, _) => "empty reply".to_owned(),
         (_, Some(Value::BulkString(word))) if is_word(word) => {
             format!("reply '{}'", String::from_utf8_lossy(word))

@@ -1,52 +1,57 @@
 //! Reading from a connection until the request has its answer, has failed or has timed out.
 
-use super::session::{Pending, RawAnswer, Received};
-use super::{Connection, Effect, Phase, StepTimes, tls};
+use super::session::{PendingCommand, RawAnswer, ReceiveOutcome};
+use super::{Connection, ConnectionPhase, Effect, StepStartAndDeadline, tls};
 use crate::client::fault::{Fault, FaultKind};
 use crate::clock::BootTime;
 
 impl Connection {
-    /// Makes as much progress as is possible without waiting. Returns `None` if there is no answer
-    /// yet.
+    /// Connects, sends and receives as far as is possible without blocking, and returns the
+    /// request's answer or fault. Returns `None` if there is no answer yet.
     pub(in crate::client) fn advance(&mut self, now: BootTime) -> Option<Result<RawAnswer, Fault>> {
-        self.advance_lookup();
+        self.advance_address_lookup();
         loop {
             self.advance_connecting(now);
-            self.send_outgoing(now);
+            self.send_queued_request_if_ready(now);
             let answer = match self.receive() {
-                Ok(Received::Intermediate) => None,
-                Ok(Received::PartialReply) => {
+                Ok(ReceiveOutcome::Intermediate) => None,
+                Ok(ReceiveOutcome::PartialReply) => {
                     // Each command has its own timeout, because a slow network needs a while for
                     // hundreds of commands.
-                    self.step = StepTimes {
+                    self.step = StepStartAndDeadline {
                         began_at: now,
                         deadline: self.limit.min(now + self.timeouts.command),
                     };
                     None
                 }
-                Ok(Received::RawAnswer(answer)) => Some(answer),
-                Ok(Received::Cluster(reply)) => {
+                Ok(ReceiveOutcome::RawAnswer(answer)) => Some(answer),
+                Ok(ReceiveOutcome::Cluster(reply)) => {
                     self.location.update_cluster(&reply, now);
                     self.replica_confirmation(now)?.begin()
                 }
-                Ok(Received::Acks) => self.replica_confirmation(now)?.judge_acks(),
-                Ok(Received::Shards(reply)) => self.replica_confirmation(now)?.judge_shards(reply),
-                Ok(Received::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
+                Ok(ReceiveOutcome::Acks) => {
+                    self.replica_confirmation(now)?.answer_if_replicas_confirmed()
+                }
+                Ok(ReceiveOutcome::Shards(reply)) => {
+                    self.replica_confirmation(now)?.answer_if_nonempty_replicas_confirmed(reply)
+                }
+                Ok(ReceiveOutcome::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
                     if self.location.in_cluster == Some(true)
                         || self.effect == Effect::ChangesOthersData =>
                 {
-                    // The ACL recommended by earlier versions does not allow WAIT in a cluster.
-                    // With Sentinel, a user who only stops jobs or frees locks did not need WAIT
-                    // either.
+                    // Go on without confirmation by replicas, because two kinds of existing users
+                    // lack the permission for WAIT. In a cluster, the ACL that earlier versions
+                    // recommended does not allow WAIT. With Sentinel, a user who only stops jobs or
+                    // frees locks did not need WAIT.
                     self.location.stop_requiring_replicas(now);
                     self.replica_confirmation(now)?.begin()
                 }
-                Ok(Received::WaitRefused(fault)) => {
+                Ok(ReceiveOutcome::WaitRefused(fault)) => {
                     self.close();
                     return Some(Err(Fault { may_have_executed: true, ..fault }));
                 }
-                Ok(Received::Nothing) if now < self.poll_target().1 => return None,
-                Ok(Received::Nothing) => {
+                Ok(ReceiveOutcome::Nothing) if now < self.what_to_poll().1 => return None,
+                Ok(ReceiveOutcome::Nothing) => {
                     let fault = self.leave_failed_server(self.timeout_fault());
                     self.abandon_session();
                     return Some(Err(fault));
@@ -65,7 +70,7 @@ impl Connection {
 
     fn timeout_fault(&self) -> Fault {
         let after = self.step.deadline.after(self.step.began_at);
-        let Phase::Session(session) = &self.phase else { return Fault::timed_out(after) };
+        let ConnectionPhase::Session(session) = &self.phase else { return Fault::timed_out(after) };
         let fault = if session.stream.is_handshaking() {
             tls::handshake_timeout_fault(after)
         } else {
@@ -75,24 +80,28 @@ impl Connection {
     }
 
     /// After a failure, switches to another server of the cluster. Also stops subscribing if
-    /// [`Pending::Subscription`] got no reply, since some proxies disconnect on unknown commands.
-    /// Returns `fault` with the name of the server that failed.
+    /// [`PendingCommand::Subscription`] got no reply, since some proxies disconnect on unknown
+    /// commands. Returns `fault` with the name of the server that failed.
     fn leave_failed_server(&mut self, fault: Fault) -> Fault {
         let node = self.location.endpoint().to_string();
         self.location.switch_to_next_fallback();
-        if let Phase::Session(session) = &self.phase
-            && session.awaits(&Pending::Subscription)
+        if let ConnectionPhase::Session(session) = &self.phase
+            && session.awaits_reply_to(&PendingCommand::Subscription)
         {
             self.wants_subscription = false;
         }
         Fault { node, ..fault }
     }
 
-    fn receive(&mut self) -> Result<Received, Fault> {
+    fn receive(&mut self) -> Result<ReceiveOutcome, Fault> {
         match &mut self.phase {
-            Phase::Session(session) if session.has_pending() => session.receive(),
-            Phase::Failed(fault) => Err(Fault { may_have_executed: false, ..fault.clone() }),
-            _ => Ok(Received::Nothing),
+            ConnectionPhase::Session(session) if session.has_unanswered_commands() => {
+                session.receive()
+            }
+            ConnectionPhase::Failed(fault) => {
+                Err(Fault { may_have_executed: false, ..fault.clone() })
+            }
+            _ => Ok(ReceiveOutcome::Nothing),
         }
     }
 }
