@@ -17,7 +17,7 @@ impl Backoff {
     }
 
     pub fn next_delay(&mut self) -> Duration {
-        let delay = jitter(self.next);
+        let delay = with_jitter(self.next);
         self.next = (self.next * 2).min(self.cap);
         delay
     }
@@ -28,7 +28,7 @@ impl Backoff {
 }
 
 /// Returns a random duration between 75 % and 125 % of `duration`.
-pub fn jitter(duration: Duration) -> Duration {
+pub fn with_jitter(duration: Duration) -> Duration {
     duration * 3 / 4 + random_duration_up_to(duration / 2)
 }
 
@@ -49,7 +49,7 @@ pub fn random_duration_up_to(duration: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::{Backoff, jitter};
+    use super::{Backoff, with_jitter};
     use std::time::Duration;
 
     #[test]
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn jitter_covers_its_range() {
         let drawn: Vec<_> =
-            (0..1000).map(|_| jitter(Duration::from_secs(1)).as_secs_f64()).collect();
+            (0..1000).map(|_| with_jitter(Duration::from_secs(1)).as_secs_f64()).collect();
         assert!(drawn.iter().all(|d| (0.75..=1.25).contains(d)));
         assert!(drawn.iter().any(|d| *d < 0.8) && drawn.iter().any(|d| *d > 1.2));
     }

@@ -41,12 +41,12 @@ pub fn format_utc_with_millis(time: SystemTime) -> String {
 }
 
 /// Parses an RFC 3339 timestamp. Returns `None` if `text` is not one.
-pub fn parse(text: &str) -> Option<SystemTime> {
+pub fn parse_rfc3339(text: &str) -> Option<SystemTime> {
     text.parse::<Timestamp>().ok()?.try_into().ok()
 }
 
 /// The time in this host's zone, or in UTC if the zone cannot be found.
-pub fn local(time: SystemTime) -> ZonedDateTime {
+pub fn to_local_time(time: SystemTime) -> ZonedDateTime {
     static ZONE: LazyLock<TimeZone> = LazyLock::new(|| {
         let name = std::env::var_os("TZ").unwrap_or_else(|| HOST_ZONE_FILE.into());
         look_up_zone(&name.to_string_lossy()).map_or(TimeZone::UTC, |zone| zone.time_zone)
@@ -136,7 +136,7 @@ pub fn read_zone_file(path: &Path) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{format_utc, format_utc_with_millis, parse};
+    use super::{format_utc, format_utc_with_millis, parse_rfc3339};
     use std::time::{Duration, SystemTime};
 
     #[test]
@@ -144,8 +144,8 @@ mod tests {
         let time = SystemTime::UNIX_EPOCH + Duration::from_micros(59_999_900);
         assert_eq!(format_utc(time), "1970-01-01T00:00:59Z");
         assert_eq!(format_utc_with_millis(time), "1970-01-01T00:00:59.999Z");
-        assert_eq!(parse("1970-01-01T01:00:59.9999+01:00"), Some(time));
-        assert_eq!(parse("1970-01-01"), None);
+        assert_eq!(parse_rfc3339("1970-01-01T01:00:59.9999+01:00"), Some(time));
+        assert_eq!(parse_rfc3339("1970-01-01"), None);
     }
 
     #[test]

@@ -11,7 +11,7 @@
 
 use crate::calendar::format_utc_with_millis;
 use crate::escape::quote;
-use crate::stderr::{reason, say};
+use crate::stderr::{describe_io_error, say};
 use crate::threads::{spawn_with_signals_blocked, threads_need_seccomp_filter};
 use log::{LevelFilter, Log, Metadata, Record};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -26,7 +26,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Mutex, Once, OnceLock};
 use std::time::{Duration, SystemTime};
 
-pub const PATH_VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
+pub const LOG_PATH_VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
 
 /// How many lines the queue holds; further lines are dropped. The queue fills up only if the file
 /// is much slower than Redis.
@@ -66,7 +66,7 @@ enum LogDestination {
 /// Turns the debug log on if `REDLOCK_RUN_DEBUG_LOG` names a file. This function starts no thread
 /// and does not open the file yet.
 pub fn init() {
-    let Some(path) = std::env::var_os(PATH_VARIABLE).filter(|path| !path.is_empty()) else {
+    let Some(path) = std::env::var_os(LOG_PATH_VARIABLE).filter(|path| !path.is_empty()) else {
         return;
     };
     let (queue, entries) = sync_channel(MAX_QUEUED_LINES);
@@ -167,9 +167,10 @@ impl DebugLog {
         if !self.has_warned_of_failure.swap(true, Ordering::Relaxed) {
             let path = quote(self.path.as_os_str().as_bytes());
             let has_no_reader = error.raw_os_error() == Some(libc::ENXIO);
-            let why = if has_no_reader { "nobody reads it".to_owned() } else { reason(error) };
+            let why =
+                if has_no_reader { "nobody reads it".to_owned() } else { describe_io_error(error) };
             say(&format!(
-                "cannot write the debug log {path}: {why}; correct or unset {PATH_VARIABLE}"
+                "cannot write the debug log {path}: {why}; correct or unset {LOG_PATH_VARIABLE}"
             ));
         }
     }

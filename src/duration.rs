@@ -22,7 +22,7 @@ pub enum DurationError {
 }
 
 /// The hint that is printed with every [`DurationError`]. It lists the valid units.
-pub const HINT: &str = "the units are ms, s, m (minutes), h and d, as in 1m30s";
+pub const DURATION_UNITS_HINT: &str = "the units are ms, s, m (minutes), h and d, as in 1m30s";
 
 /// Parses a sequence of decimal numbers, each with a unit: `ms`, `s`, `m`, `h` or `d` (or `min`,
 /// `hours` …). A bare number is seconds.
@@ -77,7 +77,7 @@ fn duration_from_seconds(total: f64) -> Result<Duration, DurationError> {
 
 /// Formats a duration in its two largest units (`5m12s`, `2d3h`). A duration below ten seconds may
 /// have one decimal (`2.5s`). A duration below one second is given in milliseconds.
-pub fn show(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
     let s = duration.as_secs();
     match s {
@@ -98,7 +98,7 @@ fn format_two_units(large: u64, large_unit: &str, small: u64, small_unit: &str) 
     }
 }
 
-pub fn millis(duration: Duration) -> u64 {
+pub fn whole_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -109,12 +109,12 @@ pub fn since_1970(time: SystemTime) -> Option<Duration> {
 
 /// The Unix time in milliseconds, which is how times are stored in Redis. It is 0 before 1970.
 pub fn millis_since_1970(time: SystemTime) -> u64 {
-    since_1970(time).map_or(0, millis)
+    since_1970(time).map_or(0, whole_millis)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DurationError, parse, show};
+    use super::{DurationError, format_duration, parse};
     use std::time::Duration;
 
     #[test]
@@ -158,7 +158,7 @@ mod tests {
             (1_800_000, "30m"),
             (183_600_000, "2d3h"),
         ] {
-            assert_eq!(show(Duration::from_millis(ms)), text);
+            assert_eq!(format_duration(Duration::from_millis(ms)), text);
         }
     }
 }

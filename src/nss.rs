@@ -18,7 +18,7 @@ const GETENT_TIMEOUT_SECONDS: &str = "5";
 const MAX_GETENT_OUTPUT_BYTES: u64 = 16 * 1024;
 
 /// Resolves `host`, with getent(1) if the C library finds no address.
-pub(crate) fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     restrict_to_built_in_sources();
     let found = (host, port).to_socket_addrs().map(Iterator::collect);
     if found.as_ref().is_ok_and(|addresses: &Vec<_>| !addresses.is_empty()) {
@@ -55,7 +55,7 @@ fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
 }
 
 /// Looks up the name of the user `uid`.
-pub(crate) fn user(uid: nix::unistd::Uid) -> Option<String> {
+pub(crate) fn look_up_user_name(uid: nix::unistd::Uid) -> Option<String> {
     restrict_to_built_in_sources();
     nix::unistd::User::from_uid(uid).ok().flatten().map(|user| user.name)
 }

@@ -14,13 +14,13 @@ impl Quorum {
     }
 
     /// How many nodes make a majority.
-    pub const fn needed(self) -> usize {
+    pub const fn majority_size(self) -> usize {
         self.nodes / 2 + 1
     }
 
     /// Whether this many nodes are a majority.
     pub const fn is_reached_by(self, count: usize) -> bool {
-        count >= self.needed()
+        count >= self.majority_size()
     }
 
     /// Whether a majority is impossible if `count` of the nodes fail or refuse.
@@ -44,7 +44,7 @@ pub struct Votes {
 impl Votes {
     /// Returns `Some(true)` if a majority voted yes, and `Some(false)` if the no votes make such a
     /// majority impossible. Otherwise the vote is undecided, and the result is `None`.
-    pub const fn outcome(self) -> Option<bool> {
+    pub const fn majority_decision(self) -> Option<bool> {
         let quorum = Quorum::of(self.nodes);
         if quorum.is_reached_by(self.yes) {
             Some(true)
@@ -64,7 +64,7 @@ impl Votes {
     pub fn is_final(self) -> bool {
         let all_yes = Self { yes: self.yes + self.open, ..self };
         let all_no = Self { no: self.no + self.open, ..self };
-        all_yes.outcome() == all_no.outcome()
+        all_yes.majority_decision() == all_no.majority_decision()
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
         let majorities = [1, 2, 2, 3, 3, 4, 4];
         for (nodes, majority) in (1..=7).zip(majorities) {
             let quorum = Quorum::of(nodes);
-            assert_eq!(quorum.needed(), majority, "of {nodes}");
+            assert_eq!(quorum.majority_size(), majority, "of {nodes}");
             assert!(quorum.is_reached_by(majority) && !quorum.is_reached_by(majority - 1));
             assert!(
                 quorum.is_ruled_out_by(nodes - majority + 1)
@@ -92,10 +92,10 @@ mod tests {
         for nodes in 1..=7 {
             for yes in 0..=nodes {
                 for no in 0..=nodes - yes {
-                    let outcome = Votes { nodes, yes, no, open: 0 }.outcome();
+                    let outcome = Votes { nodes, yes, no, open: 0 }.majority_decision();
                     let open = nodes - yes - no;
-                    let can_win = yes + open >= Quorum::of(nodes).needed();
-                    let has_won = yes >= Quorum::of(nodes).needed();
+                    let can_win = yes + open >= Quorum::of(nodes).majority_size();
+                    let has_won = yes >= Quorum::of(nodes).majority_size();
                     let expected = if has_won {
                         Some(true)
                     } else if can_win {

@@ -52,7 +52,7 @@ pub enum JobEndReason {
 
 /// Why every process of a job is being ended: first with `--signal`, then with KILL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trigger {
+pub enum TerminationTrigger {
     /// The lease runs out, the lock is lost, or the wrapper or the guard has died.
     Lease,
     /// `--time-limit` has been reached. The lock is kept while the job ends.

@@ -50,7 +50,7 @@ pub fn record_inherited_state() {
     let _ = INHERITED_STATE.set(state);
 }
 
-pub fn was_ignored(signal: i32) -> bool {
+pub fn was_ignored_at_startup(signal: i32) -> bool {
     if !SIGNALS_TO_RESTORE_FOR_JOB.contains(&signal) {
         return sys::is_ignored(signal);
     }
@@ -58,7 +58,7 @@ pub fn was_ignored(signal: i32) -> bool {
 }
 
 /// Whether descriptor `fd` (0 to 2) was closed when the process started.
-pub fn was_closed(fd: i32) -> bool {
+pub fn was_closed_at_startup(fd: i32) -> bool {
     INHERITED_STATE.get().is_some_and(|state| state.closed_fds.contains(&fd))
 }
 

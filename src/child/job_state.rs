@@ -1,6 +1,6 @@
 //! Tracks what the wrapper knows about the job, and decides when and why the job is over.
 
-use super::end::{JobEnd, JobEndReason, JobStatus, Trigger};
+use super::end::{JobEnd, JobEndReason, JobStatus, TerminationTrigger};
 use super::shared_state::{EndScope, SharedState};
 use super::sys;
 use crate::clock::BootTime;
@@ -35,7 +35,7 @@ pub(super) struct JobState {
     pub(super) was_ended_by_lease: bool,
     /// The reason (time limit or forced stop) for which the job was told to end while it still had
     /// its lock. `None` if that has not happened.
-    pub(super) cutoff_trigger: Option<Trigger>,
+    pub(super) cutoff_trigger: Option<TerminationTrigger>,
     /// The job was sent KILL because of [`Self::cutoff_trigger`]. The wrapper waits for as long as
     /// the job survives.
     pub(super) was_killed_at_cutoff: bool,
@@ -85,8 +85,8 @@ impl JobState {
     /// `stop --force` gives `None`, because the job's own exit status counts then, as after a plain
     /// stop.
     fn termination_reason_so_far(&self) -> Option<JobEndReason> {
-        let timed_out =
-            (self.cutoff_trigger == Some(Trigger::TimeLimit)).then_some(JobEndReason::TimeLimit);
+        let timed_out = (self.cutoff_trigger == Some(TerminationTrigger::TimeLimit))
+            .then_some(JobEndReason::TimeLimit);
         self.was_ended_by_lease.then_some(JobEndReason::Lease).or(timed_out)
     }
 

@@ -3,7 +3,7 @@
 //! Each message is one packet, so it arrives whole and in order. The wrapper can still read the
 //! messages of a guard that is dead.
 
-use super::end::{JobEndReason, JobStatus, Trigger};
+use super::end::{JobEndReason, JobStatus, TerminationTrigger};
 use super::shared_state::EndScope;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
@@ -36,9 +36,9 @@ pub(super) enum Report {
     /// The first process has ended.
     Ended(JobStatus),
     /// The whole job must end, and has been sent TERM.
-    TermSent(Trigger),
+    TermSent(TerminationTrigger),
     /// The whole job was sent KILL.
-    KillSent(Trigger),
+    KillSent(TerminationTrigger),
     /// The processes left in the leader's group were sent KILL after `--kill-after`.
     LeftoversKilled,
     /// All processes in this scope have ended.

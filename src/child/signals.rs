@@ -6,7 +6,7 @@
 //! instead. Registering all signals with it took 0.3 ms, a tenth of a run, and a signal that
 //! arrived after its pipe was closed caused an endless SIGPIPE loop.)
 
-use super::inherited::was_ignored;
+use super::inherited::was_ignored_at_startup;
 use super::sys;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -67,7 +67,7 @@ impl Signals {
                 libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => {}
                 // Skip a signal that is set to be ignored. It arrives here anyway, because the
                 // kernel queues every blocked signal.
-                signal if was_ignored(signal) => {}
+                signal if was_ignored_at_startup(signal) => {}
                 signal if is_stop_signal(signal) => sys::stop_with_signal(signal),
                 // Skip a signal that this process caused itself, such as SIGPIPE from a write to a
                 // closed pipe.

@@ -39,7 +39,7 @@ impl PreparedJob {
         release_lock: Option<ReleaseLockCallback>,
     ) -> Result<Self, StartError> {
         require_proc()?;
-        if inherited::was_ignored(libc::SIGCHLD) {
+        if inherited::was_ignored_at_startup(libc::SIGCHLD) {
             sys::set_ignored(libc::SIGCHLD, false);
         }
         let inherited_pids = child_pids();

@@ -9,7 +9,7 @@ pub(super) const USE_URL_HINT: &str = "did you mean --url HOST:PORT?";
 
 /// Returns the hint for the unknown `option` in the command line `words`.
 pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
-    let all = super::command();
+    let all = super::full_clap_command();
     let subcommand = words
         .first()
         .filter(|word| is_subcommand(word))

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 
 /// Parses `OPTION VALUE … -- COMMAND …` if it has a key and only the most common options. Otherwise
 /// returns `None`, leaving the parsing and all error messages to clap.
-pub fn parse_common_run(words: &[OsString]) -> Option<RunArgs> {
+pub fn parse_run_without_clap(words: &[OsString]) -> Option<RunArgs> {
     let mut run = RunArgs::default();
     let mut words = words.iter();
     loop {

@@ -4,7 +4,7 @@ use clap::Arg;
 
 /// The help text of one option or positional argument, for the man page.
 #[derive(Debug)]
-pub struct ArgumentText {
+pub struct ArgumentHelp {
     /// The heading under which `--help` lists the argument, or `None` for the default heading.
     pub group: Option<String>,
     /// The spellings of the option, such as `-k` and `--key`. The list is empty for a positional
@@ -19,7 +19,7 @@ pub struct ArgumentText {
 pub struct SubcommandHelp {
     pub name: String,
     /// The subcommand's own arguments, without the Redis options that it shares with a run.
-    pub arguments: Vec<ArgumentText>,
+    pub arguments: Vec<ArgumentHelp>,
     /// The lines of the subcommand's examples. Each command line follows a shell comment that
     /// explains it.
     pub examples: Vec<String>,
@@ -27,15 +27,15 @@ pub struct SubcommandHelp {
     pub exit_codes: Vec<(String, String)>,
 }
 
-pub fn run_arguments() -> Vec<ArgumentText> {
-    let mut command = super::run_command();
+pub fn help_of_run_arguments() -> Vec<ArgumentHelp> {
+    let mut command = super::run_clap_command();
     // Building the command makes clap add `--help` and `--version` to its arguments.
     command.build();
     command.get_arguments().map(help_of_argument).collect()
 }
 
-pub fn subcommand_texts() -> Vec<SubcommandHelp> {
-    let all = super::command();
+pub fn help_of_all_subcommands() -> Vec<SubcommandHelp> {
+    let all = super::full_clap_command();
     let texts = all.get_subcommands().map(|subcommand| {
         let epilogue = subcommand.get_after_help().unwrap_or_default().to_string();
         let (examples, codes) = epilogue.split_once("\n\nExit codes:\n").unwrap_or_default();
@@ -56,11 +56,11 @@ pub fn subcommand_texts() -> Vec<SubcommandHelp> {
     texts.collect()
 }
 
-fn help_of_argument(argument: &Arg) -> ArgumentText {
+fn help_of_argument(argument: &Arg) -> ArgumentHelp {
     let short = argument.get_short().map(|letter| format!("-{letter}"));
     let long = argument.get_long_and_visible_aliases().unwrap_or_default();
     let value = argument.get_value_names().and_then(<[_]>::first);
-    ArgumentText {
+    ArgumentHelp {
         group: argument.get_help_heading().map(str::to_owned),
         names: short.into_iter().chain(long.iter().map(|name| format!("--{name}"))).collect(),
         value: value.filter(|_| argument.get_action().takes_values()).map(ToString::to_string),

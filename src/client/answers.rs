@@ -47,7 +47,7 @@ impl<T> Answers<T> {
     }
 
     /// Whether so many nodes have failed that the others are no majority.
-    pub fn too_many_failed(&self) -> bool {
+    pub fn too_many_failed_for_majority(&self) -> bool {
         self.quorum().is_ruled_out_by(self.faults().count())
     }
 }
@@ -121,7 +121,7 @@ mod tests {
             let answers = answers(nodes);
             assert_eq!(answers.has_majority(|answer| answer == Ok(&true)), most_say_yes, "{nodes}");
             assert_eq!(answers.majority_has_replied(), most_replied, "{nodes}");
-            assert_eq!(answers.too_many_failed(), too_many_failed, "{nodes}");
+            assert_eq!(answers.too_many_failed_for_majority(), too_many_failed, "{nodes}");
         }
     }
 }

@@ -69,7 +69,7 @@ pub(super) fn poll_once(
     until: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<bool, Interrupted> {
-    let left = until.after(BootTime::now());
+    let left = until.saturating_duration_since(BootTime::now());
     // Round the timeout up, or the last millisecond would be spent in a busy loop.
     let timeout =
         PollTimeout::try_from(left + Duration::from_micros(999)).unwrap_or(PollTimeout::MAX);

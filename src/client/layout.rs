@@ -2,13 +2,13 @@
 //! whether a scan of all keys may have missed keys that moved between masters.
 
 use super::address::Endpoint;
-use super::bulk::Server;
+use super::bulk::TargetServer;
 use super::cluster::{Cluster, ClusterMember, preferred_hosts_by_server_id};
 use super::fault::{Fault, FaultKind};
 use super::interrupt::Interrupt;
 use super::nodes::Nodes;
-use super::request::{CLUSTER_NODES, ServerQuery};
-use super::topology::cluster_of;
+use super::request::{CLUSTER_NODES_QUERY, ServerQuery};
+use super::topology::query_cluster_of_node;
 use crate::clock::BootTime;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -22,7 +22,7 @@ const PREFERRED_HOSTS_QUERY: ServerQuery<HashMap<String, String>> = ServerQuery 
 
 /// A snapshot of a cluster: the masters that may have keys, and the hash slots of each, as the
 /// masters themselves report them.
-pub struct Layout {
+pub struct ClusterLayout {
     /// The masters, each with the endpoint at which we reach it.
     masters: Vec<ClusterMember>,
     /// For each hash slot, the index of its master.
@@ -32,29 +32,29 @@ pub struct Layout {
 /// The hash slots that moved or were migrating during one scan of all keys. Each hash slot is
 /// stored with the ids of the masters on which it was seen.
 #[derive(Debug)]
-pub struct Moves {
+pub struct HashSlotMoves {
     hash_slots: BTreeMap<usize, Vec<String>>,
     /// True if the highest configuration epoch of the masters has changed during the scan. That is
     /// the only sign of a hash slot that has moved away and back.
     has_new_epoch: bool,
 }
 
-impl Layout {
+impl ClusterLayout {
     /// Asks the cluster of the node at `index` for its layout. Returns `None` if that node is a
     /// single server. Every master is asked, because the other servers learn late that a hash slot
     /// has moved, and never learn that one is still migrating.
-    pub fn of(
+    pub fn query_cluster(
         nodes: &mut Nodes,
         index: usize,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Option<Self>, Fault> {
-        let Some(cluster) = cluster_of(nodes, index, BootTime::NEVER, interrupt)? else {
+        let Some(cluster) = query_cluster_of_node(nodes, index, BootTime::NEVER, interrupt)? else {
             return Ok(None);
         };
         // Ignore a failure of `CLUSTER SHARDS`. Redis 6 lacks that command, and users of earlier
         // releases may lack the permission for it.
         let hosts = nodes
-            .ask_one(index, PREFERRED_HOSTS_QUERY, BootTime::NEVER, interrupt)?
+            .ask_one_node(index, PREFERRED_HOSTS_QUERY, BootTime::NEVER, interrupt)?
             .unwrap_or_default();
         let mut by_name = false;
         loop {
@@ -71,10 +71,13 @@ impl Layout {
                 }
             };
             let question = |master| {
-                (Server { node: index, master: Some(locate(nodes, master)) }, CLUSTER_NODES)
+                (
+                    TargetServer { node: index, master: Some(locate(nodes, master)) },
+                    CLUSTER_NODES_QUERY,
+                )
             };
             let questions: Vec<_> = cluster.masters_with_slots().map(question).collect();
-            let answers = nodes.ask_servers(&questions, BootTime::NEVER, interrupt)?;
+            let answers = nodes.send_each_to_its_server(&questions, BootTime::NEVER, interrupt)?;
             let may_prefer_names =
                 hosts.is_empty() && cluster.0.iter().any(|member| member.name.is_some());
             match answers
@@ -150,7 +153,7 @@ impl Layout {
 
     /// Returns the hash slots that have moved or were migrating between this layout and a `later`
     /// one.
-    pub fn slot_moves_until(&self, later: &Self) -> Moves {
+    pub fn slot_moves_until(&self, later: &Self) -> HashSlotMoves {
         let mut hash_slots = BTreeMap::new();
         for hash_slot in 0..CLUSTER_HASH_SLOT_COUNT {
             let mut master_ids: Vec<&String> = Vec::new();
@@ -167,11 +170,11 @@ impl Layout {
             }
         }
         let epochs = |layout: &Self| layout.masters.iter().map(|master| master.epoch).max();
-        Moves { hash_slots, has_new_epoch: epochs(self) != epochs(later) }
+        HashSlotMoves { hash_slots, has_new_epoch: epochs(self) != epochs(later) }
     }
 }
 
-impl Moves {
+impl HashSlotMoves {
     /// Whether the scan during which these moves happened, together with the `previous` scan, has
     /// seen every key.
     ///
@@ -191,11 +194,11 @@ impl Moves {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cluster, Layout};
+    use super::{Cluster, ClusterLayout};
     use redis::Value;
 
     /// The hash slots of the masters `a`, `b` and `c`, as each lists its own.
-    fn layout(hash_slots: [&str; 3]) -> Layout {
+    fn layout(hash_slots: [&str; 3]) -> ClusterLayout {
         let view = |asked: usize| {
             let line = |(at, id): (usize, &str)| {
                 let (flags, own) =
@@ -205,7 +208,7 @@ mod tests {
             let text: String = ["a", "b", "c"].into_iter().enumerate().map(line).collect();
             Cluster::parse(&Value::BulkString(text.into())).unwrap()
         };
-        Layout::from_reports_of_masters(&[view(0), view(1), view(2)])
+        ClusterLayout::from_reports_of_masters(&[view(0), view(1), view(2)])
     }
 
     #[test]

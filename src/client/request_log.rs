@@ -5,7 +5,7 @@ use super::connection::RawAnswer;
 use super::error_reply::fault_from_error_reply;
 use super::fault::Fault;
 use crate::clock::BootTime;
-use crate::duration::millis;
+use crate::duration::whole_millis;
 use log::{Level, debug, log_enabled};
 use redis::{Arg, Cmd, Value};
 use std::fmt::Display;
@@ -56,7 +56,7 @@ impl RequestLog {
 }
 
 fn millis_since(since: BootTime) -> u64 {
-    millis(BootTime::now().after(since))
+    whole_millis(BootTime::now().saturating_duration_since(since))
 }
 
 /// Returns the name of a command for the debug log. For a script, it returns the script's name,

@@ -3,7 +3,7 @@
 
 use super::command::{base_name, find_executable};
 use crate::escape::escape;
-use crate::exit_status::{UserError, usage};
+use crate::exit_status::{UserError, usage_error};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
@@ -16,7 +16,7 @@ pub(super) fn background_job_warning(command: &[OsString], program: &str) -> Opt
         && find_executable(shell).ok()?.canonicalize().ok()?.ends_with("dash");
     is_at_risk.then(|| {
         let shell = escape(shell.as_bytes());
-        usage(format!(
+        usage_error(format!(
             "warning: {shell} is dash, in which '&>' starts the job in the background, without the lock"
         ))
         .hint("write >FILE 2>&1 instead of &>FILE")

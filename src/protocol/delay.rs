@@ -4,14 +4,14 @@
 use super::script::DELAY;
 use super::{COMMANDS_TO_HOLD, Occupancy, split_first_word};
 use crate::client::{Fault, Request};
-use crate::duration::millis;
-use crate::key::{Key, KeyNames};
+use crate::duration::whole_millis;
+use crate::key::{Key, NodeKeySettings};
 use redis::{Cmd, Value};
 use std::time::Duration;
 
 /// A request that stores a lock delay if the node has forgotten the lock. The delay keeps other
 /// runs out for `length`, while the forgotten holder's job may still be running.
-pub struct StoreDelay<'a> {
+pub struct StoreLockDelayRequest<'a> {
     pub key: &'a Key,
     /// The lock as we last saw it.
     pub forgotten: &'a Occupancy,
@@ -21,7 +21,7 @@ pub struct StoreDelay<'a> {
 
 /// The reply to a [`StoreDelay`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DelayOutcome {
+pub enum StoreLockDelayReply {
     Stored,
     /// No delay is needed: the lock is held, perhaps by another waiter's lock delay, or no data is
     /// missing any more.
@@ -30,20 +30,20 @@ pub enum DelayOutcome {
     HolderHasEnded,
 }
 
-impl Request for StoreDelay<'_> {
-    type Reply = DelayOutcome;
+impl Request for StoreLockDelayRequest<'_> {
+    type Reply = StoreLockDelayReply;
 
-    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let ttl = millis(self.length).max(1);
+    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
+        let ttl = whole_millis(self.length).max(1);
         DELAY.eval(self.key, names).arg(&self.forgotten.fence).arg(self.value).arg(ttl).take()
     }
 
-    fn read(&self, reply: Value) -> Result<DelayOutcome, Fault> {
+    fn read(&self, reply: Value) -> Result<StoreLockDelayReply, Fault> {
         match split_first_word(&reply)?.0 {
-            b"yes" => Ok(DelayOutcome::Stored),
-            b"no" => Ok(DelayOutcome::NotNeeded),
-            b"ended" => Ok(DelayOutcome::HolderHasEnded),
-            _ => Err(Fault::unexpected()),
+            b"yes" => Ok(StoreLockDelayReply::Stored),
+            b"no" => Ok(StoreLockDelayReply::NotNeeded),
+            b"ended" => Ok(StoreLockDelayReply::HolderHasEnded),
+            _ => Err(Fault::unexpected_reply()),
         }
     }
 

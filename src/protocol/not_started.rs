@@ -4,10 +4,10 @@
 use super::COMMANDS_TO_HOLD;
 use super::script::{RECORD_NOT_STARTED, to_json};
 use crate::client::{Fault, Request};
-use crate::duration::millis;
-use crate::key::{Key, KeyNames};
+use crate::duration::whole_millis;
+use crate::key::{Key, NodeKeySettings};
 use crate::schedule::ScheduledTick;
-use crate::stored::Record;
+use crate::stored::RunRecord;
 use redis::{Cmd, Value};
 
 /// A request that records that a scheduled command could not be started. The record is stored only
@@ -16,16 +16,21 @@ use redis::{Cmd, Value};
 pub struct RecordNotStarted<'a> {
     pub key: &'a Key,
     pub tick: ScheduledTick,
-    pub record: &'a Record,
+    pub record: &'a RunRecord,
 }
 
 impl Request for RecordNotStarted<'_> {
     type Reply = ();
 
-    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
         let record = to_json(self.record);
         let tick = self.tick;
-        let [ttl, near, lead] = [tick.period().record_ttl(), tick.near(), tick.lead()].map(millis);
+        let [ttl, near, lead] = [
+            tick.period().record_ttl(),
+            tick.other_schedule_tolerance(),
+            tick.max_lead_over_server_clock(),
+        ]
+        .map(whole_millis);
         let mut cmd = RECORD_NOT_STARTED.eval(self.key, names);
         cmd.arg(record.trim_start_matches(|sign| sign != ','));
         cmd.arg(&[ttl, tick.earliest_start(), tick.at, near, lead, tick.coming.schedule]).take()

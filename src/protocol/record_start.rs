@@ -3,10 +3,10 @@
 use super::script::{RECORD_START, to_json};
 use super::{COMMANDS_TO_HOLD, reply_text};
 use crate::client::{Fault, Request};
-use crate::duration::millis;
-use crate::key::{Key, KeyNames};
+use crate::duration::whole_millis;
+use crate::key::{Key, NodeKeySettings};
 use crate::schedule::Period;
-use crate::stored::{Start, Token};
+use crate::stored::{RunStart, Token};
 use redis::{Cmd, Value};
 
 /// A request that stores the record of a run's start, but only if that run holds the lock. The
@@ -14,7 +14,7 @@ use redis::{Cmd, Value};
 pub struct RecordStart<'a> {
     pub key: &'a Key,
     pub token: Token,
-    pub start: &'a Start,
+    pub start: &'a RunStart,
     /// The period of `--schedule` or `--once-per`, if the run has one. The records of such a run
     /// get a longer TTL.
     pub period: Option<Period>,
@@ -23,8 +23,8 @@ pub struct RecordStart<'a> {
 impl Request for RecordStart<'_> {
     type Reply = bool;
 
-    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
-        let tick_ttl = self.period.map_or(0, |period| millis(period.record_ttl()));
+    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
+        let tick_ttl = self.period.map_or(0, |period| whole_millis(period.record_ttl()));
         RECORD_START
             .eval(self.key, names)
             .arg(self.token.to_string())
@@ -37,7 +37,7 @@ impl Request for RecordStart<'_> {
         match &*reply_text(&reply)? {
             "ours" => Ok(true),
             "not ours" => Ok(false),
-            _ => Err(Fault::unexpected()),
+            _ => Err(Fault::unexpected_reply()),
         }
     }
 

@@ -3,8 +3,8 @@
 use super::script::{LEAVE_QUEUE, WAKE_WAITERS};
 use super::{COMMANDS_TO_HOLD, YesNoRequest, reply_text, split_first_word};
 use crate::client::{Fault, Request};
-use crate::duration::millis;
-use crate::key::{Key, KeyNames};
+use crate::duration::whole_millis;
+use crate::key::{Key, NodeKeySettings};
 use crate::stored::Ticket;
 use redis::{Cmd, Value};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// How an attempt to take the lock uses the wait queue: as a newcomer, as a waiter with a ticket,
 /// or as a last try that ignores the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum QueueTurn {
     /// The attempt has no ticket, and stays behind all waiters.
     New,
     /// No further attempt follows, so this attempt takes a free lock out of turn.
@@ -39,7 +39,7 @@ pub enum QueueEntryOnGrant {
     Leave,
 }
 
-impl Turn {
+impl QueueTurn {
     /// `ARGV[5]` to `ARGV[9]` of the scripts that acquire.
     pub(super) fn script_arguments(&self) -> [String; 5] {
         match self {
@@ -47,7 +47,7 @@ impl Turn {
             Self::Last => ["last", "", "", "", ""].map(String::from),
             Self::Queued { ticket, poll_interval, freed, on_grant, details } => [
                 ticket.to_string(),
-                millis(*poll_interval).to_string(),
+                whole_millis(*poll_interval).to_string(),
                 freed.map_or(0, |slot| slot + 1).to_string(),
                 if *on_grant == QueueEntryOnGrant::Leave { "leave" } else { "stay" }.to_owned(),
                 details.clone(),
@@ -58,8 +58,8 @@ impl Turn {
 
 /// Where a refused attempt is in the wait queue of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
-    pub rank: Rank,
+pub struct QueuePlace {
+    pub rank: QueueRank,
     /// How many slots, counted from the first, are left to the waiters ahead of us.
     pub reserved: usize,
     /// If the free lock is reserved for a waiter ahead of us, the time until that reservation ends.
@@ -74,7 +74,7 @@ pub struct Place {
 
 /// An attempt's position in the wait queue. The variants are ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rank {
+pub enum QueueRank {
     /// The attempt has no place in a wait queue. If the attempt had no ticket, this means that
     /// nobody waits. If the attempt had a ticket, this means that the wait queue cannot be used.
     NoQueue,
@@ -84,9 +84,9 @@ pub enum Rank {
     Outside,
 }
 
-impl Place {
+impl QueuePlace {
     pub const NO_QUEUE: Self = Self {
-        rank: Rank::NoQueue,
+        rank: QueueRank::NoQueue,
         reserved: 0,
         offer_ends_in: None,
         to_wake: Vec::new(),
@@ -96,27 +96,27 @@ impl Place {
     pub(super) fn read(reply: &Value, micros: i64) -> Result<Self, Fault> {
         let place =
             Self { now: u64::try_from(micros).ok().filter(|now| *now > 0), ..Self::NO_QUEUE };
-        let count = |number: &i64| usize::try_from(*number).map_err(|_| Fault::unexpected());
+        let count = |number: &i64| usize::try_from(*number).map_err(|_| Fault::unexpected_reply());
         match split_first_word(reply)? {
             (b"no queue", []) => Ok(place),
-            (b"outside", []) => Ok(Self { rank: Rank::Outside, ..place }),
+            (b"outside", []) => Ok(Self { rank: QueueRank::Outside, ..place }),
             (
                 b"at",
                 [Value::Int(rank), Value::Int(reserved), Value::Int(offer), Value::Array(tickets)],
             ) => Ok(Self {
-                rank: Rank::At(count(rank)?),
+                rank: QueueRank::At(count(rank)?),
                 reserved: count(reserved)?,
                 offer_ends_in: (*offer > 0).then(|| Duration::from_millis(offer.unsigned_abs())),
                 to_wake: tickets.iter().filter_map(parse_ticket).collect(),
                 ..place
             }),
-            _ => Err(Fault::unexpected()),
+            _ => Err(Fault::unexpected_reply()),
         }
     }
 
     /// Whether it is another waiter's turn.
     pub fn is_behind_another_waiter(&self) -> bool {
-        self.rank > Rank::At(1)
+        self.rank > QueueRank::At(1)
     }
 }
 
@@ -126,15 +126,15 @@ pub(super) fn parse_ticket(value: &Value) -> Option<Ticket> {
 
 /// Leaves the wait queue, and passes on a wake-up that we may have consumed. The reply is the
 /// waiter to wake, if any.
-pub struct Leave<'a> {
+pub struct LeaveQueueRequest<'a> {
     pub key: &'a Key,
     pub ticket: Option<Ticket>,
 }
 
-impl Request for Leave<'_> {
+impl Request for LeaveQueueRequest<'_> {
     type Reply = Option<Ticket>;
 
-    fn pack(&self, _: usize, names: &KeyNames) -> Cmd {
+    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
         let ticket = self.ticket.map(|ticket| ticket.to_string()).unwrap_or_default();
         LEAVE_QUEUE.eval(self.key, names).arg(ticket).take()
     }
@@ -166,7 +166,7 @@ pub fn wake_waiters<'a>(
     YesNoRequest::new(key, move |names| {
         WAKE_WAITERS.eval_with_keys(
             key,
-            |wake| checker == WakeupFollowUp::Another && names.has(wake),
+            |wake| checker == WakeupFollowUp::Another && names.may_use_key(wake),
             tickets,
             names,
         )

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Hashes of a command line. Directories are ignored, because a rollout changes
 /// `/releases/41/bin/report`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
-pub struct Fingerprint {
+pub struct CommandFingerprint {
     /// The hash of the command line that older versions compare. This hash covers only the text
     /// after each argument's last slash. So of the argument `'backup >/dev/null'`, only `null` is
     /// hashed.
@@ -19,8 +19,8 @@ pub struct Fingerprint {
     script: Option<u64>,
 }
 
-impl Fingerprint {
-    pub fn of<'a>(arguments: &(impl Iterator<Item = &'a [u8]> + Clone)) -> Self {
+impl CommandFingerprint {
+    pub fn of_command_line<'a>(arguments: &(impl Iterator<Item = &'a [u8]> + Clone)) -> Self {
         let words = arguments
             .clone()
             .flat_map(|argument| argument.split(|byte| b" \t\n<>|;&".contains(byte)));
@@ -58,12 +58,12 @@ impl Fingerprint {
 
 /// Hashes the base names of `paths`.
 fn hash_base_names<'a>(paths: impl Iterator<Item = &'a [u8]>) -> u64 {
-    hash(paths.map(|path| path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)))
+    stable_hash(paths.map(|path| path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)))
 }
 
 /// Hashes `words` with FNV-1a, which gives the same result in every build. The result has only 53
 /// bits, so that a double-precision number can hold it exactly.
-pub fn hash<'a>(words: impl Iterator<Item = &'a [u8]>) -> u64 {
+pub fn stable_hash<'a>(words: impl Iterator<Item = &'a [u8]>) -> u64 {
     let bytes = words.flat_map(|word| word.iter().chain(&[0]));
     bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -72,11 +72,13 @@ pub fn hash<'a>(words: impl Iterator<Item = &'a [u8]>) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::Fingerprint;
+    use super::CommandFingerprint;
 
     #[test]
     fn a_fingerprint_ignores_directories_but_not_arguments() {
-        let of = |line: &'static str| Fingerprint::of(&line.split(',').map(str::as_bytes));
+        let of = |line: &'static str| {
+            CommandFingerprint::of_command_line(&line.split(',').map(str::as_bytes))
+        };
         assert_eq!(of("/releases/41/bin/report,--full"), of("/releases/42/bin/report,--full"));
         for (one, other) in [
             ("report,--full", "report"),
@@ -87,7 +89,7 @@ mod tests {
         ] {
             assert!(of(one).differs_from(of(other)), "{one}");
         }
-        assert!(!of("report").differs_from(Fingerprint { words: None, ..of("report") }));
+        assert!(!of("report").differs_from(CommandFingerprint { words: None, ..of("report") }));
         assert!(of("report").command < 1 << 53);
     }
 }

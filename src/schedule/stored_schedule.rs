@@ -1,6 +1,6 @@
 //! The schedule in a tick record, from which `status` computes ticks on any host.
 
-use super::{Expression, Schedule};
+use super::{CronExpression, Schedule};
 use crate::calendar::Zone;
 use crate::escape::{escape, quote};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub struct PreviousSchedule {
 impl Schedule {
     /// Converts the schedule to the form that a tick record stores. If the time zone's POSIX rule
     /// is unknown, the zone's fixed offset at `time` is stored as the rule.
-    pub fn stored(&self, time: u64) -> StoredSchedule {
+    pub fn to_stored_schedule(&self, time: u64) -> StoredSchedule {
         let rule = self.zone.rule.clone().unwrap_or_else(|| {
             let east = self.to_zoned_time(time).map_or(0, |time| time.offset().seconds());
             // POSIX counts offsets to the west, so the sign in the rule is the opposite of the sign
@@ -58,7 +58,7 @@ impl StoredSchedule {
     /// Parses the stored text back into a schedule. Returns `None` if this release cannot read the
     /// expression or the time zone's rule.
     pub fn schedule(&self) -> Option<Schedule> {
-        Some(Expression::parse(&self.cron).ok()?.in_zone(Zone::from_rule(&self.rule)?))
+        Some(CronExpression::parse(&self.cron).ok()?.in_zone(Zone::from_rule(&self.rule)?))
     }
 
     /// Returns this schedule with its `previous` field set, for a record that replaces one with the
@@ -99,7 +99,7 @@ fn describe(cron: &str, zone: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Expression, StoredSchedule};
+    use super::{CronExpression, StoredSchedule};
     use jiff::tz::{Offset, TimeZone};
 
     const NOW: u64 = 1_800_000_000_000;
@@ -130,10 +130,10 @@ mod tests {
     fn a_zone_without_a_rule_is_stored_as_its_offset() {
         for seconds in [0, 20_700, -12_600] {
             let zone = TimeZone::fixed(Offset::from_seconds(seconds).unwrap());
-            let schedule = Expression::parse("0 3 * * *").unwrap().in_zone(zone);
+            let schedule = CronExpression::parse("0 3 * * *").unwrap().in_zone(zone);
             assert_eq!(
-                schedule.stored(NOW).schedule().unwrap().after(NOW),
-                schedule.after(NOW),
+                schedule.to_stored_schedule(NOW).schedule().unwrap().first_tick_after(NOW),
+                schedule.first_tick_after(NOW),
                 "{seconds}"
             );
         }

@@ -2,12 +2,12 @@
 
 use super::names::LockNames;
 use super::redis_access::RedisAccess;
-use crate::child::{Background, WatchedProcess};
+use crate::child::{BackgroundProcess, WatchedProcess};
 use crate::cli::AcquireArgs;
 use crate::config;
 use crate::escape::quote;
-use crate::exit_status::{UserError, config_error, usage};
-use crate::lock::{Held, LockOptions, give_back, keep_alive};
+use crate::exit_status::{UserError, config_error, usage_error};
+use crate::lock::{HeldLock, LockOptions, keep_alive, release_unused_locks};
 use crate::stderr::flush;
 use anyhow::{Context, Result};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
@@ -22,7 +22,7 @@ pub(super) struct KeepAlive {
     /// The length of each lease that the background process renews. If `--ttl` is shorter, `--ttl`
     /// is used instead.
     pub(super) lease: Duration,
-    background: Background,
+    background: BackgroundProcess,
     /// The process that `--pid` names. The lock is renewed only while this process lives.
     owner: Option<WatchedProcess>,
     /// Becomes readable when the process of `--pid` exits.
@@ -41,8 +41,8 @@ impl KeepAlive {
         };
         let owner = args.pid.as_deref().map(watch_owner_process).transpose()?;
         check_keep_alive_is_possible(option, names)?;
-        let lease = config::ttl(None)?;
-        let background = Background::fork().context("cannot fork")?;
+        let lease = config::ttl_from_option_or_env(None)?;
+        let background = BackgroundProcess::fork().context("cannot fork")?;
         let owner_exit = owner
             .as_ref()
             .map(WatchedProcess::exit_fd)
@@ -76,13 +76,13 @@ impl KeepAlive {
         self,
         mut redis: RedisAccess,
         options: &LockOptions,
-        held: &Held,
+        held: &HeldLock,
     ) -> Result<()> {
         flush();
         if let Err(error) = self.background.detach() {
             // `acquire` is about to fail, so the user's script will not call `release`. Release the
             // lock here.
-            give_back(&mut redis.nodes, [(options.key(), held.value.token())]);
+            release_unused_locks(&mut redis.nodes, [(options.key(), held.value.token())]);
             return Err(error).context("cannot go on in the background");
         }
         let end = held.lease.since + options.holder.lasts.unwrap_or_default();
@@ -100,7 +100,7 @@ fn watch_owner_process(text: &OsStr) -> Result<WatchedProcess, UserError> {
             "in a script, write --pid $$"
         };
         return Err(
-            usage(format!("--pid {}: not a process id", quote(text.as_bytes()))).hint(advice)
+            usage_error(format!("--pid {}: not a process id", quote(text.as_bytes()))).hint(advice)
         );
     };
     if pid.cast_unsigned() == std::process::id() {

@@ -1,7 +1,7 @@
 //! `man`: builds the manual page from the text files in `man/` and from the definition of the
 //! command line.
 
-use crate::cli::{self, ArgumentText};
+use crate::cli::{self, ArgumentHelp};
 use anyhow::{Context, Result};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, italic, roman};
@@ -33,7 +33,7 @@ const LAST_CHANGE_DATE: &str = "2026-12-26";
 
 pub(super) fn render_man_page() -> Result<Vec<u8>> {
     let mut page = Vec::new();
-    let command = cli::run_command()
+    let command = cli::run_clap_command()
         .before_long_help(None::<&str>)
         .after_help(None::<&str>)
         .after_long_help(None::<&str>);
@@ -116,7 +116,7 @@ fn synopsis_section() -> Roff {
 /// Builds the manual's OPTIONS section, which lists the options of a run in the same groups as
 /// `--help`.
 fn options_section() -> Roff {
-    let arguments = cli::run_arguments();
+    let arguments = cli::help_of_run_arguments();
     let mut groups = Vec::new();
     for argument in &arguments {
         if !groups.contains(&&argument.group) {
@@ -138,7 +138,7 @@ fn subcommands_section() -> Result<Roff> {
     let mut parts = SUBCOMMANDS_TEXT.split("\n# ");
     let mut roff = section_from_text("SUBCOMMANDS", parts.next().unwrap_or_default());
     let texts: Vec<_> = parts.filter_map(|part| part.split_once("\n\n")).collect();
-    for subcommand in cli::subcommand_texts() {
+    for subcommand in cli::help_of_all_subcommands() {
         let name = &subcommand.name;
         let (_, text) = texts
             .iter()
@@ -163,7 +163,7 @@ fn subcommands_section() -> Result<Roff> {
     Ok(roff)
 }
 
-fn append_argument_help(roff: &mut Roff, argument: &ArgumentText) {
+fn append_argument_help(roff: &mut Roff, argument: &ArgumentHelp) {
     let mut tag = Vec::new();
     if !argument.names.is_empty() {
         tag.push(bold(argument.names.join(", ")));

@@ -26,7 +26,7 @@ use crate::exit_status::{ExitStatus, ProgramExit};
 use anyhow::Result;
 use std::io::IsTerminal;
 
-pub fn carry_out(subcommand: &Subcommand) -> Result<ProgramExit> {
+pub fn run_subcommand(subcommand: &Subcommand) -> Result<ProgramExit> {
     let exit = dispatch(subcommand);
     let has_succeeded = exit.as_ref().is_ok_and(|exit| *exit == ExitStatus::Success.into());
     // Warn if a lock's name looks like a Redis URL, but only after a failure or on a terminal. A
@@ -53,7 +53,7 @@ fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
 }
 
 /// Prints the shell completions for `words`.
-pub fn complete(words: &[String]) -> Result<ProgramExit> {
+pub fn print_completions(words: &[String]) -> Result<ProgramExit> {
     print(complete::complete_last_word(words))
 }
 

@@ -3,14 +3,14 @@
 //!
 //! A URL is a valid name, so a subcommand must keep working for a lock that has such a name.
 
-use crate::cli::{Subcommand, URL_NEEDS_OPTION};
+use crate::cli::{Subcommand, URL_NEEDS_OPTION_HINT};
 use crate::client::{Fault, NoInterrupt, Nodes};
 use crate::clock::BootTime;
 use crate::escape::quote;
-use crate::exit_status::{UserError, usage};
+use crate::exit_status::{UserError, usage_error};
 use crate::key::{Key, SideKey};
 use crate::lock::inspect;
-use crate::messages::hint;
+use crate::messages::format_hint;
 use crate::secrets::{is_redis_url, without_password};
 use crate::stderr::say;
 use crate::stored::Occupant;
@@ -100,7 +100,7 @@ fn lock_exists(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
     let side_keys = [SideKey::Fence, SideKey::Last, SideKey::Runs, SideKey::Tick];
     let found = inspect(
         nodes,
-        &Key::scratch(name.to_vec()),
+        &Key::new_unvalidated(name.to_vec()),
         &side_keys,
         BootTime::NEVER,
         &mut NoInterrupt,
@@ -112,7 +112,7 @@ fn lock_exists(name: &[u8], nodes: &mut Nodes) -> Result<bool, Fault> {
 }
 
 fn url_as_name_error(url: &[u8], why: &str) -> UserError {
-    usage(format!("{}, and {why}", url_as_name_message(url))).hint(URL_NEEDS_OPTION)
+    usage_error(format!("{}, and {why}", url_as_name_message(url))).hint(URL_NEEDS_OPTION_HINT)
 }
 
 /// Returns those of `names` that are Redis URLs and not patterns. A name such as `redis://*` is a
@@ -131,7 +131,7 @@ fn has_password(url: &[u8]) -> bool {
 }
 
 fn warn_that_url_is_a_name(url: &[u8]) {
-    say(&format!("{}\n{}", url_as_name_message(url), hint(URL_NEEDS_OPTION)));
+    say(&format!("{}\n{}", url_as_name_message(url), format_hint(URL_NEEDS_OPTION_HINT)));
 }
 
 fn url_as_name_message(url: &[u8]) -> String {

@@ -1,17 +1,17 @@
 //! The advice that `pause` prints when a lock's holder will not finish soon by itself, including
 //! the commands with which the user can end that holder.
 
-use crate::duration::show;
+use crate::duration::format_duration;
 use crate::key::Key;
-use crate::messages::{self, hint, key_as_shell_argument};
+use crate::messages::{self, format_hint, key_as_shell_argument};
 use crate::protocol::Occupancy;
-use crate::stored::{Occupant, holders_token};
+use crate::stored::{Occupant, parse_holder_token};
 
 /// Returns a message, with a hint, that explains why `pause` will wait long for this lock. Returns
 /// `None` if the holder is a job that ends by itself.
 pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<String> {
     let hint_for_other_terminal = |why: &str, command: &str| {
-        hint(&format!(
+        format_hint(&format!(
             "{why}, type in another terminal while this pause waits: redlock-run {command} {}",
             key_as_shell_argument(key)
         ))
@@ -24,11 +24,11 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
         Occupant::Acquire(holder) if is_held_by_acquire(occupancy) => {
             // With `--keep-alive`, the key's expiry is only that of the present lease.
             let end = match (
-                holders_token(&occupancy.value).filter(|_| holder.keep_alive),
+                parse_holder_token(&occupancy.value).filter(|_| holder.keep_alive),
                 occupancy.expires_in,
             ) {
                 (Some(token), _) => format!("expires at {}", messages::format_token_expiry(token)),
-                (None, Some(left)) => format!("expires in {}", show(left)),
+                (None, Some(left)) => format!("expires in {}", format_duration(left)),
                 (None, None) => "never expires".to_owned(),
             };
             Some(format!(
@@ -37,7 +37,7 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
             ))
         }
         _ => messages::no_expiry_hint(key, occupancy)
-            .map(|hint| format!("{}\n{hint}", messages::held_by(key, occupancy))),
+            .map(|hint| format!("{}\n{hint}", messages::held_lock_message(key, occupancy))),
     }
 }
 

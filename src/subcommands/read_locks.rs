@@ -4,13 +4,13 @@
 use crate::client::{BATCH, Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
 use crate::key::Key;
-use crate::lock::inspect_many;
-use crate::protocol::{KeyState, Reading, RunsToRead};
+use crate::lock::inspect_locks;
+use crate::protocol::{KeyState, RecordsToRead, RunsToRead};
 
 /// Selects only a lock's own key for reading, without its side keys. This is enough to learn who
 /// holds the lock.
-pub(super) const READ_HOLDER_ONLY: Reading<'static> =
-    Reading { side_keys: &[], runs: RunsToRead::Newest };
+pub(super) const READ_HOLDER_ONLY: RecordsToRead<'static> =
+    RecordsToRead { side_keys: &[], runs: RunsToRead::Newest };
 
 /// A key, with its state or with the reason why that is unknown.
 pub(super) struct LockReadResult {
@@ -23,13 +23,13 @@ pub(super) struct LockReadResult {
 pub(super) fn read_locks(
     nodes: &mut Nodes,
     keys: &[Key],
-    reading: Reading<'_>,
+    reading: RecordsToRead<'_>,
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<Vec<LockReadResult>, Fault> {
     let mut locks = Vec::with_capacity(keys.len());
     for batch in keys.chunks(BATCH) {
-        let states = inspect_many(nodes, batch, reading, limit, interrupt)?;
+        let states = inspect_locks(nodes, batch, reading, limit, interrupt)?;
         locks.extend(
             batch.iter().cloned().zip(states).map(|(key, state)| LockReadResult { key, state }),
         );

@@ -1,14 +1,14 @@
 //! How subcommands reach Redis: their nodes, their retries, and how a signal or a fault ends them.
 
 use super::read_locks::{LockReadResult, read_locks};
-use crate::child::inherited::was_ignored;
+use crate::child::inherited::was_ignored_at_startup;
 use crate::cli::ServerArgs;
 use crate::client::{Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
 use crate::exit_status::{ExitStatus, ProgramExit};
 use crate::key::Key;
-use crate::lock::retrying;
-use crate::protocol::{KeyState, Reading};
+use crate::lock::retry_on_temporary_fault;
+use crate::protocol::{KeyState, RecordsToRead};
 use crate::{config, debug_log, messages};
 use anyhow::{Context, Result};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
@@ -37,10 +37,11 @@ impl RedisAccess<'_> {
         args: &ServerArgs,
         subcommand: impl FnOnce(RedisAccess) -> Result<ExitStatus>,
     ) -> Result<ProgramExit> {
-        let (mut nodes, default_url) = config::nodes(args)?;
+        let (mut nodes, default_url) = config::configured_nodes(args)?;
         let (read, write) = UnixStream::pair().context("cannot create a socket")?;
-        let signals =
-            [SIGHUP, SIGINT, SIGQUIT, SIGTERM].into_iter().filter(|signal| !was_ignored(*signal));
+        let signals = [SIGHUP, SIGINT, SIGQUIT, SIGTERM]
+            .into_iter()
+            .filter(|signal| !was_ignored_at_startup(*signal));
         let mut delivery = SignalDelivery::with_pipe(read, write, SignalOnly, signals)
             .context("cannot receive signals")?;
         let mut signals = delivery.get_read().as_fd();
@@ -62,14 +63,14 @@ impl RedisAccess<'_> {
         until: BootTime,
         mut step: impl FnMut(&mut Nodes, &mut dyn Interrupt) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
-        retrying(until, &mut self.signals, |signals| step(&mut self.nodes, signals))
+        retry_on_temporary_fault(until, &mut self.signals, |signals| step(&mut self.nodes, signals))
     }
 
     /// The state of each of `keys`. Fails unless all of them can be read by `until`.
     pub(super) fn read_all_locks(
         &mut self,
         keys: &[Key],
-        reading: Reading<'_>,
+        reading: RecordsToRead<'_>,
         until: BootTime,
     ) -> Result<Vec<KeyState>, Fault> {
         self.retrying(until, |nodes, signals| {
@@ -91,7 +92,7 @@ impl RedisAccess<'_> {
 /// debug log's writer, and merges all addresses that belong to one cluster into one node.
 pub(super) fn connect(nodes: &mut Nodes, interrupt: &mut dyn Interrupt) -> Result<(), Fault> {
     debug_log::start_writing();
-    Ok(nodes.merge_clusters(interrupt)?)
+    Ok(nodes.merge_nodes_of_same_cluster(interrupt)?)
 }
 
 /// Returns an error if a request that must reach every node has failed on some. `nodes` lists those
@@ -102,7 +103,7 @@ pub(super) fn fail_if_nodes_missed_request(
     consequence: &str,
 ) -> Result<(), Fault> {
     let faults: Vec<_> = nodes.into_iter().map(|(_, fault)| fault).collect();
-    let mut fault = Fault::joined(consequence, &faults);
+    let mut fault = Fault::combine_node_faults(consequence, &faults);
     fault.hint.get_or_insert_with(|| "run this again once it answers".to_owned());
     if faults.is_empty() { Ok(()) } else { Err(fault) }
 }

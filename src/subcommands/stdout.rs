@@ -1,6 +1,6 @@
 //! Writes the results of subcommands to standard output.
 
-use crate::child::inherited::was_closed;
+use crate::child::inherited::was_closed_at_startup;
 use anyhow::{Context, Result};
 use std::io::{ErrorKind, Write};
 
@@ -15,7 +15,7 @@ pub(super) fn print(text: &[u8]) -> Result<()> {
 
 pub(super) fn write(text: &[u8]) -> std::io::Result<()> {
     // If standard output was closed at startup, descriptor 1 now refers to another file.
-    if was_closed(1) && !text.is_empty() {
+    if was_closed_at_startup(1) && !text.is_empty() {
         return Err(std::io::Error::other("it is closed"));
     }
     let mut stdout = std::io::stdout();

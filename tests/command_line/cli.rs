@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::Parser as _;
-use redlock_run::cli::{RunArgs, parse_common_run};
+use redlock_run::cli::{RunArgs, parse_run_without_clap};
 
 use crate::support::jobs::{KEY, raw, retry_if_stalled, sh};
 use crate::support::rng::Rng;
@@ -226,7 +226,8 @@ fn the_fast_path_agrees_with_clap_on_every_line_it_accepts() {
             }
             words.extend(end);
         }
-        let Some(fast) = parse_common_run(&words[1..].iter().map(Into::into).collect::<Vec<_>>())
+        let Some(fast) =
+            parse_run_without_clap(&words[1..].iter().map(Into::into).collect::<Vec<_>>())
         else {
             continue;
         };

@@ -11,7 +11,7 @@ fn printed(args: &[&str]) -> String {
 }
 
 fn subcommands() -> Vec<String> {
-    redlock_run::cli::command()
+    redlock_run::cli::full_clap_command()
         .get_subcommands()
         .map(|subcommand| subcommand.get_name().to_owned())
         .collect()
@@ -62,7 +62,7 @@ fn the_short_help_fits_one_screen_with_an_example_the_subcommands_and_the_usual_
 #[test]
 fn the_long_help_has_all_options_in_groups_and_all_subcommands() {
     let text = printed(&["--help"]);
-    let command = redlock_run::cli::run_command();
+    let command = redlock_run::cli::run_clap_command();
     for long in command.get_arguments().filter_map(clap::Arg::get_long) {
         assert!(text.contains(&format!(" --{long}")), "{long}:\n{text}");
     }

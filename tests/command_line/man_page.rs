@@ -39,12 +39,12 @@ fn options(command: &Command) -> impl Iterator<Item = (&str, Option<&str>)> {
 fn every_option_of_a_run_and_of_each_subcommand_has_a_text() {
     let page = page();
     let of_a_run = part(&page, ".SH OPTIONS", &[".SH"]);
-    let run = redlock_run::cli::run_command();
+    let run = redlock_run::cli::run_clap_command();
     assert!(options(&run).count() > 30);
     for (long, _) in options(&run) {
         assert!(describes(&of_a_run, long), "--{long}");
     }
-    for subcommand in redlock_run::cli::command().get_subcommands() {
+    for subcommand in redlock_run::cli::full_clap_command().get_subcommands() {
         let name = subcommand.get_name();
         let own = part(&page, &format!(".SS \"redlock-run {name}\""), &[".SH", ".SS"]);
         assert!(own.contains("Examples:") && own.contains("Exit codes:"), "{name}: {own}");

@@ -2,7 +2,7 @@
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use redlock_run::schedule::Expression;
+use redlock_run::schedule::CronExpression;
 use serde_json::Value;
 
 use crate::support::jobs::{KEY, sh};
@@ -23,7 +23,7 @@ fn stored_ticks(server: &Server, expression: &str) -> (Value, Value) {
 
 /// For each day of a year, whether it has a tick at 03:00.
 fn days_with_a_tick(expression: &str) -> Vec<bool> {
-    let schedule = Expression::parse(expression).expect(expression).in_zone(TimeZone::UTC);
+    let schedule = CronExpression::parse(expression).expect(expression).in_zone(TimeZone::UTC);
     let first: Timestamp = "2027-01-01T03:00:00Z".parse().expect("a time");
     let time =
         |day: i64| (first + SignedDuration::from_hours(24 * day)).as_millisecond().cast_unsigned();

@@ -38,7 +38,7 @@ fn the_value_holds_the_acquisition_time() {
     let (_, value) = lock_value(&server);
     let since = value["since"].as_str().expect("a time");
     assert!(since.ends_with('Z'), "not in UTC: {since}");
-    let since = redlock_run::calendar::parse(since).expect("RFC 3339");
+    let since = redlock_run::calendar::parse_rfc3339(since).expect("RFC 3339");
     // The stored time is truncated to milliseconds.
     assert!(since + Duration::from_millis(1) >= before);
     assert!(since <= SystemTime::now());

@@ -4,7 +4,9 @@
 use crate::kernel::{current_process, now};
 use crate::rules::history;
 use crate::story;
-use redlock_run::child::{JobEnd, JobEndReason, JobEvent, JobStatus, SharedState, Trigger};
+use redlock_run::child::{
+    JobEnd, JobEndReason, JobEvent, JobStatus, SharedState, TerminationTrigger,
+};
 use redlock_run::client::{Interrupt, NoInterrupt, sleep_until};
 use redlock_run::clock::BootTime;
 use redlock_run::protocol::StopKind;
@@ -47,7 +49,7 @@ impl Job {
 impl Running {
     /// When it is over, if its lease is not renewed any more.
     fn ends(&self) -> BootTime {
-        self.exits.min(self.shared.term_at() + self.cleans_up).min(self.shared.deadline())
+        self.exits.min(self.shared.term_at() + self.cleans_up).min(self.shared.job_kill_deadline())
     }
 }
 
@@ -58,7 +60,7 @@ impl RunningJob for Running {
             history().holds.get_mut(&current_process()).unwrap().until = ends;
             if self.reason == JobEndReason::Itself && term_at <= now().min(ends) {
                 (self.reason, self.exits) = (JobEndReason::Lease, ends);
-                return JobEvent::TermSent(Trigger::Lease);
+                return JobEvent::TermSent(TerminationTrigger::Lease);
             }
             if now() >= ends {
                 story::tell(|| format!("p{}'s job has ended", current_process()));
@@ -92,12 +94,12 @@ impl RunningJob for Running {
     }
 
     fn lose(&mut self, grace: Duration) {
-        history().was_lost(current_process(), self.shared.deadline());
-        self.shared.stop_by(now() + grace);
+        history().was_lost(current_process(), self.shared.job_kill_deadline());
+        self.shared.require_job_dead_by(now() + grace);
         (self.reason, self.exits) = (JobEndReason::Lease, self.exits.min(now() + self.cleans_up));
     }
 
-    fn left_behind(&self) -> usize {
+    fn count_leftover_processes(&self) -> usize {
         0
     }
 

@@ -13,13 +13,13 @@ static HASH: LazyLock<Mutex<DefaultHasher>> = LazyLock::new(Mutex::default);
 
 pub(crate) fn tell(line: impl FnOnce() -> String) {
     if let Some(text) = TEXT.lock().unwrap().as_mut() {
-        let _ = writeln!(text, "{:9.4} {}", kernel::now().nanos() as f64 / 1e9, line());
+        let _ = writeln!(text, "{:9.4} {}", kernel::now().nanos_since_boot() as f64 / 1e9, line());
     }
 }
 
 /// Adds an event and its time to the hash.
 pub(crate) fn note(event: &impl Hash) {
-    (kernel::now().nanos(), event).hash(&mut *HASH.lock().unwrap());
+    (kernel::now().nanos_since_boot(), event).hash(&mut *HASH.lock().unwrap());
 }
 
 pub(crate) fn hash() -> u64 {

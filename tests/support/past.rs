@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redlock_run::calendar::{format_utc_with_millis, parse};
+use redlock_run::calendar::{format_utc_with_millis, parse_rfc3339};
 
 use super::server::Server;
 
@@ -23,7 +23,7 @@ pub(crate) fn pass_at(server: &Server, name: &str, minutes: i64) {
         });
     }
     text = changed(&text, "\"since\":\"", |since| {
-        let since = parse(since).expect("a time");
+        let since = parse_rfc3339(since).expect("a time");
         format_utc_with_millis(if minutes > 0 { since - by } else { since + by })
     });
     server.redis.send(&["SET", name, &text, "KEEPTTL", "XX"]);

@@ -61,7 +61,7 @@ impl Shutdown {
             self.kill_time_after_cutoff()
         });
         if self.only_leader_was_signalled()
-            && (was_killed || now >= ended_at + killed_at.after(ended_at) / 2)
+            && (was_killed || now >= ended_at + killed_at.saturating_duration_since(ended_at) / 2)
         {
             match must_end {
                 EndScope::Tree => self.send_termination_signal(),

@@ -19,7 +19,7 @@
 
 mod clear_up;
 
-use super::end::{JobStatus, Trigger};
+use super::end::{JobStatus, TerminationTrigger};
 use super::launch::JobPlan;
 use super::leftovers::{RestOfGroupAction, action_for_rest_of_group};
 use super::message::Report;
@@ -63,7 +63,7 @@ struct LeaderEnd {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SentKillState {
     first_sent_at: BootTime,
-    last_reported_trigger: Trigger,
+    last_reported_trigger: TerminationTrigger,
 }
 
 pub(super) struct Shutdown {
@@ -122,7 +122,7 @@ impl Shutdown {
         let by_itself =
             matches!(self.leader_end, Some(LeaderEnd { status: JobStatus::Exited(_), .. }));
         if !by_itself || self.plan.shared.scope_that_must_end() != EndScope::Leader {
-            self.plan.shared.stop_by(BootTime::now() + self.plan.policy.grace);
+            self.plan.shared.require_job_dead_by(BootTime::now() + self.plan.policy.grace);
         }
         self.is_abandoned = true;
     }
@@ -130,7 +130,7 @@ impl Shutdown {
     /// Called when the guard has died, which kills the leader. Makes the next step kill the rest of
     /// the job.
     pub(super) fn handle_guard_death(&mut self) {
-        self.plan.shared.stop_by(BootTime::now());
+        self.plan.shared.require_job_dead_by(BootTime::now());
         self.lease_term_sent = true;
         self.is_abandoned = true;
     }
@@ -181,7 +181,7 @@ impl Shutdown {
             .terminate_if_lease_ends(now, deadline, send_report)
             .min(self.terminate_if_timed_out_or_forced(now, send_report));
         if now >= deadline {
-            return self.kill_tree(Trigger::Lease, send_report);
+            return self.kill_tree(TerminationTrigger::Lease, send_report);
         }
         let due = deadline.min(self.kill_time_after_cutoff());
         match self.cutoff {
@@ -211,9 +211,9 @@ impl Shutdown {
             return term_at;
         }
         self.lease_term_sent = true;
-        send_report(Report::TermSent(Trigger::Lease));
+        send_report(Report::TermSent(TerminationTrigger::Lease));
         // Once the job has been sent TERM it must end, even if a renewal in flight succeeds.
-        self.plan.shared.stop_by(deadline);
+        self.plan.shared.require_job_dead_by(deadline);
         // Skip TERM if the time limit or `stop --force` has already sent one, because a second TERM
         // could abort the job's clean-up.
         if self.cutoff.is_none() {
@@ -241,7 +241,7 @@ impl Shutdown {
         }
         // The time limit does not apply if the command's first process has already ended.
         // `end_remaining_processes` then ends the processes that the command has left behind.
-        if trigger == Trigger::Force || self.leader_end.is_none() {
+        if trigger == TerminationTrigger::Force || self.leader_end.is_none() {
             self.cutoff = Some(Cutoff { at, trigger });
             self.plan.shared.require_end(EndScope::Tree);
             send_report(Report::TermSent(trigger));
@@ -293,7 +293,11 @@ impl Shutdown {
     /// Sends KILL to all processes of the job, and returns when to repeat that. The process group
     /// and the processes from the earlier scan are killed first, so that they cannot fork during
     /// the scan for the remaining processes.
-    fn kill_tree(&mut self, trigger: Trigger, send_report: &mut dyn FnMut(Report)) -> BootTime {
+    fn kill_tree(
+        &mut self,
+        trigger: TerminationTrigger,
+        send_report: &mut dyn FnMut(Report),
+    ) -> BootTime {
         let now = BootTime::now();
         let killed_at = self.kill_record.map_or(now, |record| record.first_sent_at);
         let record = SentKillState { first_sent_at: killed_at, last_reported_trigger: trigger };
@@ -313,7 +317,7 @@ impl Shutdown {
             self.report_scope_ended(EndScope::Tree, send_report);
         }
         self.kill_delay = (self.kill_delay * 2).min(MAX_KILL_RETRY_DELAY);
-        let survives = trigger != Trigger::Lease
+        let survives = trigger != TerminationTrigger::Lease
             && now >= killed_at + NESTED_GUARD_GRACE_PERIOD + SURVIVOR_KILL_INTERVAL;
         let delay = if survives { SURVIVOR_KILL_INTERVAL } else { self.kill_delay };
         BootTime::now() + delay
@@ -331,7 +335,7 @@ impl Shutdown {
 
     fn lease_deadline(&self) -> BootTime {
         let is_enforced = self.plan.policy.stops_on_loss || self.is_abandoned;
-        if is_enforced { self.plan.shared.deadline() } else { BootTime::NEVER }
+        if is_enforced { self.plan.shared.job_kill_deadline() } else { BootTime::NEVER }
     }
 
     fn scan_tree_until_kill_deadline(&self) -> Option<ProcessTree> {

@@ -9,7 +9,7 @@ mod takeover;
 
 use super::backstop::LateGuardTracker;
 use super::descriptors;
-use super::end::{JobEnd, JobEndReason, Trigger};
+use super::end::{JobEnd, JobEndReason, TerminationTrigger};
 use super::forward::SignalForwarder;
 use super::job_state::{JobPhase, JobState, UNKILLABLE_TIMEOUT};
 use super::launch::{JobGroup, JobPlan};
@@ -67,7 +67,7 @@ pub enum JobEvent {
     /// `event_fd` is readable, or the time `until` has been reached.
     Woken,
     /// The whole job must end, and has been sent TERM.
-    TermSent(Trigger),
+    TermSent(TerminationTrigger),
     /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept
     /// until the job is over.
     SurvivedKill,
@@ -151,7 +151,7 @@ impl Job {
 
     /// Ends the whole job within `grace`. Called when the lock is lost.
     pub fn end_for_lost_lock(&self, grace: Duration) {
-        self.plan.shared.stop_by(BootTime::now() + grace);
+        self.plan.shared.require_job_dead_by(BootTime::now() + grace);
         self.parent.wake_guard();
     }
 
@@ -285,7 +285,10 @@ impl Job {
                     JobPhase::Ended(pid, status)
                 };
                 if self.last_termination_request.is_some_and(|request| {
-                    status.may_be_caused_by(request.signal, now.after(request.arrived_at))
+                    status.may_be_caused_by(
+                        request.signal,
+                        now.saturating_duration_since(request.arrived_at),
+                    )
                 }) {
                     self.record_termination_request();
                 }
@@ -301,11 +304,11 @@ impl Job {
                     self.plan.shared.set_wrapper_stops_with_job(false);
                 }
             }
-            (Report::TermSent(Trigger::Lease), _) => {
+            (Report::TermSent(TerminationTrigger::Lease), _) => {
                 if !std::mem::replace(&mut self.state.was_ended_by_lease, true)
                     && self.state.reason_at_guard_death.is_none()
                 {
-                    self.events.push_back(JobEvent::TermSent(Trigger::Lease));
+                    self.events.push_back(JobEvent::TermSent(TerminationTrigger::Lease));
                 }
             }
             (Report::TermSent(trigger), _) => {
@@ -315,11 +318,11 @@ impl Job {
                     self.events.push_back(JobEvent::TermSent(trigger));
                 }
             }
-            (Report::KillSent(Trigger::TimeLimit | Trigger::Force), _) => {
+            (Report::KillSent(TerminationTrigger::TimeLimit | TerminationTrigger::Force), _) => {
                 self.state.was_killed_at_cutoff = true;
                 self.report_survival_at = BootTime::now() + UNKILLABLE_TIMEOUT;
             }
-            (Report::KillSent(Trigger::Lease), _) => {
+            (Report::KillSent(TerminationTrigger::Lease), _) => {
                 self.state.was_ended_by_lease = true;
                 self.state.killed_at.get_or_insert_with(BootTime::now);
             }

@@ -2,7 +2,7 @@
 
 use super::{Job, JobEvent};
 use crate::child::backstop::LateGuardAction;
-use crate::child::end::{JobEndReason, Trigger};
+use crate::child::end::{JobEndReason, TerminationTrigger};
 use crate::child::job_state::JobPhase;
 use crate::child::launch::JobGroup;
 use crate::child::message::Report;
@@ -36,7 +36,7 @@ impl Job {
         {
             return gives_up;
         }
-        let deadline = shared.deadline();
+        let deadline = shared.job_kill_deadline();
         let guard = guard.pid;
         let leader = self.pid();
         match self.backstop.next_step(now, deadline, half_margin) {
@@ -57,9 +57,9 @@ impl Job {
             LateGuardAction::KillKnown => {
                 // Fix the job's deadline at the present time, so that a renewal which succeeds now
                 // cannot cancel the kill.
-                shared.stop_by(now);
-                self.handle_report(Report::TermSent(Trigger::Lease));
-                self.handle_report(Report::KillSent(Trigger::Lease));
+                shared.require_job_dead_by(now);
+                self.handle_report(Report::TermSent(TerminationTrigger::Lease));
+                self.handle_report(Report::KillSent(TerminationTrigger::Lease));
                 // The leader's pid and group id cannot have been reused: the guard is alive and has
                 // not reaped it.
                 if matches!(self.state.phase, JobPhase::Running(_)) {

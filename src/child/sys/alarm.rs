@@ -27,7 +27,7 @@ impl BootTimeTimer {
             self.0.unset()
         } else {
             // A time of zero would disarm the timer.
-            let at = TimeSpec::from(Duration::from_nanos(moment.nanos().max(1)));
+            let at = TimeSpec::from(Duration::from_nanos(moment.nanos_since_boot().max(1)));
             self.0.set(Expiration::OneShot(at), TimerSetTimeFlags::TFD_TIMER_ABSTIME)
         };
         let fds = fds.into_iter().flatten().chain([self.as_fd()]);

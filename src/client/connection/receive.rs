@@ -1,7 +1,7 @@
 //! Reading from a connection until the request has its answer, has failed or has timed out.
 
 use super::session::{PendingCommand, RawAnswer, ReceiveOutcome};
-use super::{Connection, ConnectionPhase, Effect, StepStartAndDeadline, tls};
+use super::{Connection, ConnectionPhase, LockEffect, StepStartAndDeadline, tls};
 use crate::client::fault::{Fault, FaultKind};
 use crate::clock::BootTime;
 
@@ -27,7 +27,7 @@ impl Connection {
                 Ok(ReceiveOutcome::RawAnswer(answer)) => Some(answer),
                 Ok(ReceiveOutcome::Cluster(reply)) => {
                     self.location.update_cluster(&reply, now);
-                    self.replica_confirmation(now)?.begin()
+                    self.replica_confirmation(now)?.start_waiting_if_required()
                 }
                 Ok(ReceiveOutcome::Acks) => {
                     self.replica_confirmation(now)?.answer_if_replicas_confirmed()
@@ -37,14 +37,14 @@ impl Connection {
                 }
                 Ok(ReceiveOutcome::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
                     if self.location.in_cluster == Some(true)
-                        || self.effect == Effect::ChangesOthersData =>
+                        || self.effect == LockEffect::ChangesOthersData =>
                 {
                     // Go on without confirmation by replicas, because two kinds of existing users
                     // lack the permission for WAIT. In a cluster, the ACL that earlier versions
                     // recommended does not allow WAIT. With Sentinel, a user who only stops jobs or
                     // frees locks did not need WAIT.
                     self.location.stop_requiring_replicas(now);
-                    self.replica_confirmation(now)?.begin()
+                    self.replica_confirmation(now)?.start_waiting_if_required()
                 }
                 Ok(ReceiveOutcome::WaitRefused(fault)) => {
                     self.close();
@@ -69,7 +69,7 @@ impl Connection {
     }
 
     fn timeout_fault(&self) -> Fault {
-        let after = self.step.deadline.after(self.step.began_at);
+        let after = self.step.deadline.saturating_duration_since(self.step.began_at);
         let ConnectionPhase::Session(session) = &self.phase else { return Fault::timed_out(after) };
         let fault = if session.stream.is_handshaking() {
             tls::handshake_timeout_fault(after)

@@ -3,10 +3,10 @@
 use super::verdict::MajorityGrant;
 use crate::client::Fault;
 use crate::clock::BootTime;
-use crate::duration::show;
+use crate::duration::format_duration;
 use crate::escape::escape;
 use crate::lock::options::NotAcquired;
-use crate::protocol::{Occupancy, Rank};
+use crate::protocol::{Occupancy, QueueRank};
 use crate::stored::Occupant;
 use std::fmt;
 use std::time::Duration;
@@ -88,7 +88,11 @@ impl fmt::Display for Step {
             Self::DropDeniedKeys(fault) => write!(f, "{fault}; finding out which keys are denied"),
             Self::Fail(fault) => write!(f, "{fault}; giving up"),
             Self::StoreDelay(_, length) => {
-                write!(f, "forgotten by Redis; storing a lock delay of {}", show(*length))
+                write!(
+                    f,
+                    "forgotten by Redis; storing a lock delay of {}",
+                    format_duration(*length)
+                )
             }
             Self::UndoEarlier(_) => {
                 write!(f, "held by an earlier attempt of this run; undoing that")
@@ -116,10 +120,12 @@ impl fmt::Display for Refusal {
             }
         };
         f.write_str(kind)?;
-        if let Some(holder) = occupant.holder().filter(|holder| !holder.is_readers()) {
+        if let Some(holder) =
+            occupant.holder().filter(|holder| !holder.is_shared_lock_placeholder())
+        {
             write!(f, " ({}, pid {})", escape(holder.user_at_host.as_bytes()), holder.pid)?;
         }
-        if let Rank::At(rank) = self.occupancy.place.rank {
+        if let QueueRank::At(rank) = self.occupancy.place.rank {
             write!(f, ", we are number {rank} in the wait queue")?;
         }
         Ok(())

@@ -7,9 +7,9 @@ mod timer;
 
 pub use events::{LeaseEvent, NewOwner};
 pub use thread::LeaseExtendedCallback;
-pub use timer::AtLeaseEnd;
+pub use timer::JobAtLeaseEnd;
 
-use super::options::{Held, LockOptions};
+use super::options::{HeldLock, LockOptions};
 use super::start_record::StartRecorder;
 use crate::client::Nodes;
 use crate::clock::BootTime;
@@ -59,16 +59,16 @@ impl Renewer {
     pub fn new(
         nodes: Nodes,
         options: &LockOptions,
-        held: &Held,
-        at_lease_end: AtLeaseEnd,
+        held: &HeldLock,
+        at_lease_end: JobAtLeaseEnd,
         renewer_fds: RenewerFds,
     ) -> Self {
         let (sender, events) = channel();
         let mut options = options.clone();
         let mut held = held.clone();
         if nodes.have_replicas() {
-            options.timing = options.timing.with_replicas();
-            held.lease = options.timing.lease(held.lease.since);
+            options.timing = options.timing.with_faster_renewals_for_replicas();
+            held.lease = options.timing.lease_starting_at(held.lease.since);
         }
         let changes = if options.mode.is_shared() {
             ChangeDetection::Polling
@@ -93,7 +93,7 @@ impl Renewer {
     }
 
     /// Makes the thread record the start of the run, unless the job ends almost at once.
-    pub fn record_start(&mut self) {
+    pub fn schedule_start_record(&mut self) {
         self.thread.start_recorder = StartRecorder::due_after_min_run_time();
         self.start_deadline = self.start_deadline.min(Some(self.thread.start_recorder.due));
     }
@@ -107,7 +107,7 @@ impl Renewer {
 
     /// The time at which the main thread must start the renewer's thread. This is `BootTime::NEVER`
     /// once the thread is running.
-    pub fn start_deadline(&self) -> BootTime {
+    pub fn thread_start_deadline(&self) -> BootTime {
         self.start_deadline.unwrap_or(BootTime::NEVER)
     }
 
@@ -125,7 +125,7 @@ impl Renewer {
     }
 
     /// Takes the events that the thread has sent so far.
-    pub fn events(&self) -> impl Iterator<Item = LeaseEvent> {
+    pub fn take_events(&self) -> impl Iterator<Item = LeaseEvent> {
         let _ = self.thread.events.event_fd.read();
         self.events.try_iter()
     }

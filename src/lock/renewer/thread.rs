@@ -6,15 +6,15 @@ use crate::client::{
     Answer, Fault, Interrupted, Nodes, Subscriptions, sleep_until, sleep_until_readable,
 };
 use crate::clock::BootTime;
-use crate::duration::show;
+use crate::duration::format_duration;
 use crate::lease::Lease;
 use crate::lock::inspect::inspect;
-use crate::lock::options::{Held, LockOptions};
+use crate::lock::options::{HeldLock, LockOptions};
 use crate::lock::round::{
     count_votes, count_votes_with, is_decided, successful_answers, too_few_answers_fault, vote,
 };
 use crate::lock::start_record::StartRecorder;
-use crate::protocol::{Extend, Ownership, Repair, RepairReply};
+use crate::protocol::{ExtendLeaseRequest, ExtendReply, RepairLockRequest, RepairReply};
 use crate::stored::Occupant;
 use log::debug;
 use nix::sys::eventfd::EventFd;
@@ -36,7 +36,7 @@ pub(super) struct RenewerThread {
     pub(super) nodes: Arc<Mutex<Option<Nodes>>>,
     pub(super) options: LockOptions,
     /// `held.lease` is updated with each renewal.
-    pub(super) held: Held,
+    pub(super) held: HeldLock,
     pub(super) timer: RenewalTimer,
     /// No renewal asks for a TTL that reaches beyond this time.
     pub(super) renew_until: BootTime,
@@ -84,9 +84,12 @@ impl RenewerThread {
             let outcome = match task {
                 RenewerTask::Quit => return,
                 RenewerTask::RecordStart => self.record_start(nodes),
-                RenewerTask::Check => {
-                    self.renew_or_check(nodes, Extend::CHECK_ONLY, wakeup, publish_lease)
-                }
+                RenewerTask::Check => self.renew_or_check(
+                    nodes,
+                    ExtendLeaseRequest::CHECK_ONLY,
+                    wakeup,
+                    publish_lease,
+                ),
                 RenewerTask::Renew => {
                     self.renew_or_check(nodes, self.ttl_for_next_request(), wakeup, publish_lease)
                 }
@@ -151,7 +154,9 @@ impl RenewerThread {
             Ok(RenewalOutcome::Yes) => {
                 debug!(
                     "the lock is ours for {} more",
-                    show(self.held.lease.valid_until.after(BootTime::now()))
+                    format_duration(
+                        self.held.lease.valid_until.saturating_duration_since(BootTime::now())
+                    )
                 );
                 self.timer.schedule_after_success(wakeup, &self.held.lease, BootTime::now());
             }
@@ -175,7 +180,7 @@ impl RenewerThread {
         self.options
             .timing
             .ttl()
-            .min(self.renew_until.after(BootTime::now()))
+            .min(self.renew_until.saturating_duration_since(BootTime::now()))
             .max(Duration::from_millis(1))
     }
 
@@ -189,11 +194,11 @@ impl RenewerThread {
         // A node that was down when we took the lock may only now turn out to belong to the same
         // cluster as another node. Merging the two renumbers the nodes, so the stored node indexes
         // become invalid.
-        if nodes.merge_if_due(&mut self.stop)? {
+        if nodes.merge_clusters_if_discovered(&mut self.stop)? {
             self.nodes_without_lock.clear();
         }
         let nodes_without_lock = self.nodes_without_lock.clone();
-        let request = Extend {
+        let request = ExtendLeaseRequest {
             key: &self.options.slots[self.held.slot],
             mode: &self.options.mode,
             token: self.held.value.token(),
@@ -201,18 +206,20 @@ impl RenewerThread {
             outer_runs: &self.options.outer_runs,
             rejoins: if self.held.joined { &nodes_without_lock } else { &[] },
         };
-        let mut round = nodes.begin(request, limit);
-        nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, is_decided)?;
-        if count_votes(&round.answers).outcome() == Some(true) && ttl != Extend::CHECK_ONLY {
+        let mut round = nodes.start_round(request, limit);
+        nodes.wait_for_answers(&mut round, BootTime::NEVER, &mut self.stop, is_decided)?;
+        if count_votes(&round.answers).majority_decision() == Some(true)
+            && ttl != ExtendLeaseRequest::CHECK_ONLY
+        {
             let ours = successful_answers(&round.answers)
-                .filter(|answer| answer.reply != Ownership::NotOurs);
+                .filter(|answer| answer.reply != ExtendReply::NotOurs);
             let first_sent_at = ours.map(|answer| answer.sent_at).min().unwrap_or(BootTime::NEVER);
-            self.held.lease = self.options.timing.lease(first_sent_at);
+            self.held.lease = self.options.timing.lease_starting_at(first_sent_at);
             publish_lease(self.held.lease);
             self.events.send(LeaseEvent::Extended(self.held.lease));
             // The lease is extended. Wait for the remaining replies, which show where the lock must
             // be restored.
-            nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
+            nodes.wait_for_answers(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         }
         let tally = count_votes_with(&round.answers, |index, answer| {
             vote(answer?).or(self.nodes_without_lock.contains(&index).then_some(false))
@@ -232,18 +239,20 @@ impl RenewerThread {
                 self.no_restore_before = BootTime::now() + KEEP_ALIVE_RESTORE_DELAY;
             }
         }
-        match tally.outcome() {
+        match tally.majority_decision() {
             Some(true) => {
                 let replies = round.answers.replies().copied();
                 // Obey a request to stop only if a majority of the nodes has it. A single node may
                 // still have an old request, because the node missed the end of a run that was
                 // stopped earlier.
-                let mut requests: Vec<_> = replies.filter_map(Ownership::stop_request).collect();
+                let mut requests: Vec<_> = replies.filter_map(ExtendReply::stop_request).collect();
                 requests.sort_unstable();
-                if let Some(kind) = requests.into_iter().nth_back(nodes.quorum().needed() - 1) {
+                if let Some(kind) =
+                    requests.into_iter().nth_back(nodes.quorum().majority_size() - 1)
+                {
                     self.events.send(LeaseEvent::ToStop(kind));
                 }
-                let joined = |answer: &Answer<Ownership>| answer.reply.has_joined();
+                let joined = |answer: &Answer<ExtendReply>| answer.reply.has_joined();
                 // Do not restore a lock that we have only joined. The outer run restores that lock,
                 // and our next renewal then joins it again.
                 let may_restore = BootTime::now() >= self.no_restore_before;
@@ -262,7 +271,7 @@ impl RenewerThread {
 
     /// Sets the lock again on nodes that have lost it, while a majority still has it.
     fn restore_lock(&mut self, nodes: &mut Nodes) -> Result<(), Interrupted> {
-        let request = Repair {
+        let request = RepairLockRequest {
             key: &self.options.slots[self.held.slot],
             mode: &self.options.mode,
             token: self.held.value.token(),
@@ -271,10 +280,10 @@ impl RenewerThread {
             fencing: self.held.fencing,
             newest: None,
         };
-        let mut round = nodes.begin_on_nodes(request, self.held.lease.term_at, |index| {
+        let mut round = nodes.start_round_on_nodes(request, self.held.lease.term_at, |index| {
             self.nodes_without_lock.contains(&index)
         });
-        nodes.finish(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
+        nodes.wait_for_answers(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         let restored = |index: &usize| match &round.answers[*index] {
             Some(Ok(answer)) => answer.reply != RepairReply::NotOurs,
             _ => false,

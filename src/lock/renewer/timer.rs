@@ -3,7 +3,7 @@
 
 use crate::backoff::Backoff;
 use crate::clock::BootTime;
-use crate::lease::{Lease, Timing};
+use crate::lease::{Lease, LeaseTiming};
 use std::time::Duration;
 
 /// A run notices `redlock-run stop` within this time, however long its lease is.
@@ -11,7 +11,7 @@ const MAX_STOP_NOTICE_DELAY: Duration = Duration::from_secs(4);
 
 /// What becomes of the job if its lease cannot be renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AtLeaseEnd {
+pub enum JobAtLeaseEnd {
     JobEnds,
     /// With `--on-lost warn`, and for `acquire --keep-alive`, which has no job.
     JobGoesOn,
@@ -50,7 +50,7 @@ pub(super) enum RenewerTask {
 
 #[derive(Clone)]
 pub(super) struct RenewalTimer {
-    at_lease_end: AtLeaseEnd,
+    at_lease_end: JobAtLeaseEnd,
     changes: ChangeDetection,
     next_renewal: BootTime,
     /// How many requests in a row have failed.
@@ -69,9 +69,9 @@ impl RenewalTimer {
     /// Creates the timer for a new lease. The first renewal is due after half the usual interval,
     /// because that renewal also subscribes to notifications about changes of the lock.
     pub(super) fn new(
-        timing: &Timing,
+        timing: &LeaseTiming,
         lease: &Lease,
-        at_lease_end: AtLeaseEnd,
+        at_lease_end: JobAtLeaseEnd,
         changes: ChangeDetection,
     ) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl RenewalTimer {
             changes,
             next_renewal: lease.since + (timing.renewal_interval() / 2).min(MAX_STOP_NOTICE_DELAY),
             failures: 0,
-            retry_delays: Timing::retries(),
+            retry_delays: LeaseTiming::renewal_retry_backoff(),
             has_lapsed: false,
             check_delays: Backoff::new(Duration::from_millis(20), Duration::from_secs(2)),
             no_check_before: lease.since,
@@ -119,7 +119,7 @@ impl RenewalTimer {
         now: BootTime,
     ) -> RenewerTask {
         match wakeup {
-            _ if now >= lease.term_at && self.at_lease_end == AtLeaseEnd::JobEnds => {
+            _ if now >= lease.term_at && self.at_lease_end == JobAtLeaseEnd::JobEnds => {
                 RenewerTask::Quit
             }
             Wakeup::Timer if now >= self.start_record_time(start_record_due) => {
@@ -167,8 +167,8 @@ impl RenewalTimer {
         let delay =
             if self.failures == 1 { Duration::ZERO } else { self.retry_delays.next_delay() };
         let deadline = match self.at_lease_end {
-            AtLeaseEnd::JobEnds => lease.term_at,
-            AtLeaseEnd::JobGoesOn => lease.valid_until,
+            JobAtLeaseEnd::JobEnds => lease.term_at,
+            JobAtLeaseEnd::JobGoesOn => lease.valid_until,
         };
         self.next_renewal = if now < deadline { deadline.min(now + delay) } else { now + delay };
         self.failures
@@ -178,7 +178,8 @@ impl RenewalTimer {
 #[cfg(test)]
 mod tests {
     use super::{
-        AtLeaseEnd, BootTime, ChangeDetection, Duration, RenewalTimer, RenewerTask, Timing, Wakeup,
+        BootTime, ChangeDetection, Duration, JobAtLeaseEnd, LeaseTiming, RenewalTimer, RenewerTask,
+        Wakeup,
     };
 
     fn at(millis: u64) -> BootTime {
@@ -190,10 +191,13 @@ mod tests {
     /// may have `reader`, `goes-on` and `records`. Returns the tasks, and the time of the next
     /// wake-up.
     fn play(options: &str, events: &str) -> (String, BootTime) {
-        let timing = Timing::new(Duration::from_secs(30), None);
-        let mut lease = timing.lease(at(0));
-        let at_lease_end =
-            if options.contains("goes-on") { AtLeaseEnd::JobGoesOn } else { AtLeaseEnd::JobEnds };
+        let timing = LeaseTiming::new(Duration::from_secs(30), None);
+        let mut lease = timing.lease_starting_at(at(0));
+        let at_lease_end = if options.contains("goes-on") {
+            JobAtLeaseEnd::JobGoesOn
+        } else {
+            JobAtLeaseEnd::JobEnds
+        };
         let changes = if options.contains("reader") {
             ChangeDetection::Polling
         } else {
@@ -219,7 +223,7 @@ mod tests {
                 }
                 RenewerTask::Check => timer.schedule_after_success(wakeup, &lease, now),
                 RenewerTask::Renew => {
-                    lease = timing.lease(now);
+                    lease = timing.lease_starting_at(now);
                     timer.schedule_after_success(wakeup, &lease, now);
                 }
             }
@@ -276,10 +280,14 @@ mod tests {
 
     #[test]
     fn needless_checks_become_rarer_but_never_delay_a_renewal() {
-        let timing = Timing::new(Duration::from_secs(30), None);
-        let lease = timing.lease(at(0));
-        let mut timer =
-            RenewalTimer::new(&timing, &lease, AtLeaseEnd::JobEnds, ChangeDetection::Notifications);
+        let timing = LeaseTiming::new(Duration::from_secs(30), None);
+        let lease = timing.lease_starting_at(at(0));
+        let mut timer = RenewalTimer::new(
+            &timing,
+            &lease,
+            JobAtLeaseEnd::JobEnds,
+            ChangeDetection::Notifications,
+        );
         assert_eq!(timer.earliest_check_time(), at(0));
         (0..10).for_each(|_| timer.schedule_after_success(Wakeup::Notification, &lease, at(1000)));
         assert!(timer.earliest_check_time() > at(2000));

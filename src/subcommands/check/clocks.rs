@@ -3,9 +3,9 @@
 
 use super::cycle::ask_node;
 use super::{CheckReport, FindingSeverity};
-use crate::client::{Nodes, TIME};
+use crate::client::{Nodes, SERVER_TIME_QUERY};
 use crate::clock::BootTime;
-use crate::duration::show;
+use crate::duration::format_duration;
 use std::time::Duration;
 
 /// The largest difference between two servers' clocks that causes no warning. Synchronised clocks
@@ -25,11 +25,11 @@ pub(super) fn compare_server_clocks(
     // showed at the moment `began`. The bounds differ by the request's round trip.
     let mut readings = Vec::new();
     for &index in indexes {
-        let asked = BootTime::now().after(began);
-        let Ok(time) = ask_node(nodes, index, TIME) else { continue };
+        let asked = BootTime::now().saturating_duration_since(began);
+        let Ok(time) = ask_node(nodes, index, SERVER_TIME_QUERY) else { continue };
         readings.push((
             index,
-            time.saturating_sub(BootTime::now().after(began)),
+            time.saturating_sub(BootTime::now().saturating_duration_since(began)),
             time.saturating_sub(asked),
         ));
     }
@@ -43,7 +43,7 @@ pub(super) fn compare_server_clocks(
         let text = format!(
             "the clock of {ahead} is {} ahead of {behind}: after a server has lost its data, a fencing token may be \
              smaller than an earlier one",
-            show(apart)
+            format_duration(apart)
         );
         report.add_finding(
             FindingSeverity::Warn,

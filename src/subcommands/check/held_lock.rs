@@ -6,7 +6,10 @@ use super::{CheckReport, FindingSeverity};
 use crate::client::{Fault, NoInterrupt, Nodes, sleep_until_readable};
 use crate::clock::BootTime;
 use crate::key::Key;
-use crate::protocol::{Acquire, Extend, LockMode, RemainingTtl, Turn, erase};
+use crate::protocol::{
+    AcquireRequest, ExtendLeaseRequest, LockMode, QueueTurn, RemainingTtlRequest,
+    erase_trial_lock_request,
+};
 use crate::stored::{Holder, OuterRuns};
 use std::time::{Duration, SystemTime};
 
@@ -71,11 +74,11 @@ fn test_change_notification(
     report: &mut CheckReport,
 ) -> Result<NotificationTestResult, Fault> {
     let value = Holder::new("check", "redlock-run", std::process::id(), "check", None)
-        .new_attempt(SystemTime::now());
+        .lock_value_for_new_attempt(SystemTime::now());
     let token = value.token();
     let mode = &LockMode::Exclusive;
     let outer_runs = &OuterRuns::default();
-    let acquire = Acquire {
+    let acquire = AcquireRequest {
         key,
         mode,
         token,
@@ -84,7 +87,7 @@ fn test_change_notification(
         outer_runs: outer_runs.clone(),
         condition: None,
         age: Duration::ZERO,
-        turn: Turn::New,
+        turn: QueueTurn::New,
         seen_fence: None,
     };
     ask_node(nodes, index, acquire)?;
@@ -94,9 +97,9 @@ fn test_change_notification(
     let renewed = ask_node(
         &mut holder,
         index,
-        Extend { key, mode, token, ttl: TRIAL_LOCK_TTL, outer_runs, rejoins: &[] },
+        ExtendLeaseRequest { key, mode, token, ttl: TRIAL_LOCK_TTL, outer_runs, rejoins: &[] },
     );
-    ask_node(nodes, index, erase(key))?;
+    ask_node(nodes, index, erase_trial_lock_request(key))?;
     renewed?;
     let until = BootTime::now() + NOTIFICATION_TIMEOUT;
     loop {
@@ -120,7 +123,7 @@ fn check_visible_outside_scripts(
     key: &Key,
     report: &mut CheckReport,
 ) {
-    if ask_node(nodes, index, RemainingTtl(key)).is_ok_and(|time| time.is_zero()) {
+    if ask_node(nodes, index, RemainingTtlRequest(key)).is_ok_and(|time| time.is_zero()) {
         let text = "a lock that a script has stored is not found outside of scripts: status, its alert and patterns will miss locks";
         let hint = match nodes.address(index).database {
             0 => "use an address at which all commands reach the same server",
