@@ -28,7 +28,7 @@ impl Event {
                 (Self::JobStopped, 100),
                 (Self::StepUnderKeptLock, 100),
                 (Self::TickCompleted, 100),
-                (Self::JoinDuringStop, 3000),
+                (Self::JoinDuringStop, 10_000),
             ],
             Scenario::Loss => &[
                 (Self::FirstLoss, 60),

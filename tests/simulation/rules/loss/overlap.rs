@@ -1,6 +1,6 @@
 //! Whether the manual admits an overlap that has followed a loss of data.
 
-use super::{Delay, End, LONGEST_DELAY, Loss, Restart};
+use super::{Delay, End, LONGEST_DELAY, Loss, RefusedAttempt, Restart};
 use crate::kernel::{ProcessId, kernel};
 use crate::rules::Excuse;
 use crate::rules::history::{History, Kind};
@@ -91,15 +91,29 @@ impl Takeover<'_> {
             Ok(Excuse::Pause)
         } else if self.restart.holders.contains(&owner.token) {
             Ok(Excuse::RecentSnapshot)
-        } else if !is_informed && !self.has_an_informed_waiter_asked_first() {
+        } else if !is_informed && self.informed_waiters_that_asked_first().next().is_none() {
             Ok(Excuse::Newcomer)
         } else if owner.has_job() && self.has_outer_run_ended() {
             Ok(Excuse::NestedRun)
         } else if is_informed {
             Err("it has stored no lock delay")
+        } else if self
+            .informed_waiters_that_asked_first()
+            .all(|refusal| self.was_disturbed_after(refusal))
+        {
+            Ok(Excuse::WaiterCutOff)
         } else {
             Err("a newcomer has passed a waiter that asked first")
         }
+    }
+
+    /// Whether a fault has hit a message of the waiter between its `refusal` and the takeover.
+    fn was_disturbed_after(&self, refusal: &RefusedAttempt) -> bool {
+        let meanwhile = refusal.at..=self.at;
+        self.loss
+            .disturbed
+            .iter()
+            .any(|(process, at)| *process == refusal.process && meanwhile.contains(at))
     }
 
     fn has_outer_run_ended(&self) -> bool {
@@ -115,12 +129,12 @@ impl Takeover<'_> {
 
     /// A waiter that has given up since does not count, nor does a run with `--token`, which never
     /// waits.
-    fn has_an_informed_waiter_asked_first(&self) -> bool {
+    fn informed_waiters_that_asked_first(&self) -> impl Iterator<Item = &RefusedAttempt> {
         let after_the_loss =
             || self.loss.refusals.iter().filter(|refusal| refusal.at >= self.restart.at);
         let of_taker = after_the_loss().find(|refusal| refusal.process == self.taker);
         let taker_asked = of_taker.map_or(self.at, |refusal| refusal.at.min(self.at));
-        after_the_loss().any(|refusal| {
+        after_the_loss().filter(move |refusal| {
             refusal.at < taker_asked
                 && refusal.has_reached_client
                 && kernel().processes[refusal.process].ended > self.at
