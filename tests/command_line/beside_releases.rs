@@ -274,9 +274,14 @@ fn a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out() {
         run(&["status", KEY]).finish().stdout_contains("held").expect_status(0);
         holder.signal(SIGCONT);
         holder.finish().any_output().expect_status(79);
-        assert_eq!(waiters.served(), "");
-        waiter.signal(SIGTERM);
-        waiter.finish().any_output().expect_signal(SIGTERM);
+        // Since 1.2.0, which has also added `--dry-run`, the holder's release ends the delay.
+        if run(&["--help"]).finish().stdout_text().contains("--dry-run") {
+            waiter.finish().any_output().expect_status(0);
+        } else {
+            assert_eq!(waiters.served(), "");
+            waiter.signal(SIGTERM);
+            waiter.finish().any_output().expect_signal(SIGTERM);
+        }
     }
 }
 
