@@ -1,6 +1,6 @@
 //! Times of day and dates, as they are stored and shown.
 //!
-//! Reading a time zone can take milliseconds, so a plain run must not call [`local`] or
+//! Reading a time zone can take milliseconds, so a plain run must not call [`to_local_time`] or
 //! [`look_up_zone`].
 
 use jiff::tz::TimeZone;

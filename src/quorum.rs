@@ -60,7 +60,7 @@ impl Votes {
         Quorum::of(self.nodes).is_reached_by(self.yes + self.no)
     }
 
-    /// Whether [`Self::outcome`] stays as it is, however the open nodes vote.
+    /// Whether [`Self::majority_decision`] stays as it is, however the open nodes vote.
     pub fn is_final(self) -> bool {
         let all_yes = Self { yes: self.yes + self.open, ..self };
         let all_no = Self { no: self.no + self.open, ..self };

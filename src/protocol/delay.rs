@@ -19,7 +19,7 @@ pub struct StoreLockDelayRequest<'a> {
     pub length: Duration,
 }
 
-/// The reply to a [`StoreDelay`].
+/// The reply to a [`StoreLockDelayRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreLockDelayReply {
     Stored,

@@ -39,8 +39,7 @@ thread_local! {
 
 /// Tests that may run beside each other.
 struct Lane {
-    /// So many tests for each processor run even if other programs leave no room. At least one test
-    /// always does.
+    /// So many tests for each processor run even if other programs leave no room.
     fewest: usize,
     /// No more tests than this run for each processor, because tests that wait now may all work
     /// later.

@@ -4,7 +4,7 @@
 //! [`Shutdown::reap_and_send_due_signals`] makes all decisions from the shared state and the clock;
 //! it never waits.
 //!
-//! | [`Trigger`] | TERM to every process | KILL |
+//! | [`TerminationTrigger`] | TERM to every process | KILL |
 //! |---|---|---|
 //! | the lease runs out | its grace before the deadline | at the deadline |
 //! | the lock is lost, the wrapper has died | at once | after that grace |

@@ -111,8 +111,8 @@ impl Renewer {
         self.start_deadline.unwrap_or(BootTime::NEVER)
     }
 
-    /// Starts the thread. If that fails for lack of resources, [`Self::start_deadline`] returns the
-    /// time to retry.
+    /// Starts the thread. If that fails for lack of resources, [`Self::thread_start_deadline`]
+    /// returns the time to retry.
     pub fn start(&mut self, publish_lease: LeaseExtendedCallback) {
         let thread = self.thread.clone();
         let started = spawn_with_signals_blocked("renewer", move || thread.run(&publish_lease));

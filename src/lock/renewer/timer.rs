@@ -219,7 +219,7 @@ mod tests {
                 RenewerTask::Quit => break,
                 RenewerTask::RecordStart => record_due = BootTime::NEVER,
                 _ if words[2] == "fails" => {
-                    drop(timer.schedule_retry_and_count_failure(&lease, now))
+                    timer.schedule_retry_and_count_failure(&lease, now);
                 }
                 RenewerTask::Check => timer.schedule_after_success(wakeup, &lease, now),
                 RenewerTask::Renew => {
