@@ -93,7 +93,7 @@ impl RunningJob for Running {
         true
     }
 
-    fn lose(&mut self, grace: Duration) {
+    fn end_for_lost_lock(&mut self, grace: Duration) {
         history().was_lost(current_process(), self.shared.job_kill_deadline());
         self.shared.require_job_dead_by(now() + grace);
         (self.reason, self.exits) = (JobEndReason::Lease, self.exits.min(now() + self.cleans_up));
