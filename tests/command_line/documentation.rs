@@ -12,6 +12,8 @@ mod tutorial;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use redlock_run::escape::shell_word;
+
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::{JobDir, Outcome, Run, Server, tools};
@@ -121,7 +123,11 @@ impl Reader {
             put(&format!("bin/{name}"), &format!("#!/bin/sh\n{script}\n"));
         }
         // A dry run: it only checks that the targets exist.
-        put("bin/make", &format!("#!/bin/sh\nexec /usr/bin/make -n -C {HOME} \"$@\" >/dev/null\n"));
+        let checkout = shell_word(HOME.as_bytes());
+        put(
+            "bin/make",
+            &format!("#!/bin/sh\nexec /usr/bin/make -n -C {checkout} \"$@\" >/dev/null\n"),
+        );
         put(
             "bin/redis-cli",
             &format!(

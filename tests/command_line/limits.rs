@@ -8,8 +8,10 @@ use crate::support::{Outcome, Run, Server, wait_until};
 
 /// Runs a job that prints `done` and exits with 5, under `ulimit LIMIT`.
 fn run_with_ulimit(server: &Server, limit: &str, option: &str) -> Outcome {
+    // The caller of the tests may have left descriptors open, as `make -j` does.
     let line = format!(
-        "ulimit {limit}; exec redlock-run {option} --key {KEY} -w 200ms -- sh -c 'echo done; exit 5'"
+        "exec 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-
+        ulimit {limit}; exec redlock-run {option} --key {KEY} -w 200ms -- sh -c 'echo done; exit 5'"
     );
     // Otherwise malloc would ask for all the memory of a run at its start.
     let run = Run::of("sh", ["-c", &line]).env("MALLOC_TOP_PAD_", "0");

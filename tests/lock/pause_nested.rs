@@ -146,14 +146,18 @@ fn no_job_starts_in_an_unknown_slot_while_a_pause_waits() {
 fn a_run_that_stalls_between_two_slots_does_not_start_inside_a_pause() {
     let server = Server::start();
     let (proxy, waiters) = (Proxy::on_socket(&server), Waiters::on(&server));
-    let holder = waiters.holding(&[]);
+    let holder = waiters.holding(&["--ttl", "10m"]);
+    // The holder's requests call ZREM too, and must not be taken for the other run's attempt.
+    wait_until("the holder's start is recorded", SOON, || server.redis.exists("job:runs"));
     proxy.set(Mode::HoldReplies);
     let before = server.redis.calls("zrem");
     let mut late = waiters
         .run(&["-n", "--slots", "2", "--command-timeout", "20s"], "echo ran")
         .env("REDLOCK_RUN_URL", proxy.url())
         .spawn();
-    wait_until("its first attempt was refused", SOON, || server.redis.calls("zrem") > before);
+    wait_until("its first attempt was refused", SOON, || {
+        proxy.seen().round_trips > 0 && server.redis.calls("zrem") > before
+    });
     end(holder);
     waiters.command(&["pause", "job"]).finish().any_output().expect_status(0);
     proxy.set(Mode::Pass);

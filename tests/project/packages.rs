@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::{env, fs};
 
+use redlock_run::escape::shell_word;
+
 use crate::command_line::documentation::links_lead_somewhere;
 use crate::support::jobs::write_executable;
 use crate::support::{JobDir, Outcome, Run, tools};
@@ -34,9 +36,8 @@ fn pack_with(variables: &str, format: &str) -> JobDir {
     let dir = JobDir::new();
     fs::create_dir(dir.path().join("x86_64")).expect("a directory");
     write_executable(&dir.path().join("x86_64/redlock-run"), "#!/bin/sh\necho packed\n", 0o755);
-    in_shell(&dir, &format!("{variables} {REPO_ROOT}/scripts/package x86_64 {format}"))
-        .any_output()
-        .expect_status(0);
+    let script = shell_word(format!("{REPO_ROOT}/scripts/package").as_bytes());
+    in_shell(&dir, &format!("{variables} {script} x86_64 {format}")).any_output().expect_status(0);
     dir
 }
 
