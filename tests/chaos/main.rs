@@ -34,7 +34,7 @@
 //! - No tick runs again after it was completed or stopped, and no host skips a tick that nobody has
 //!   completed.
 //! - Once the faults have ended, every call ends. No waiter stays behind a free lock for longer
-//!   than docs/guarantees.md says.
+//!   than docs/design/guarantees.md says.
 //! - No node holds the lock of a run that has ended, and no call fails with an exit code that means
 //!   a bug or wrong usage.
 //!

@@ -20,9 +20,10 @@ use crate::support::{Run, Server, wait_until};
 fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
     for old in releases() {
         let server = Server::start_on_port(&[]);
-        let pages = ["README.md", "docs/redis.md", "docs/tls-and-acl.md"]
-            .map(|page| old.page(page).unwrap_or_default())
-            .concat();
+        let pages =
+            ["README.md", "docs/redis.md", "docs/tls-and-acl.md", "docs/redis/tls-and-acl.md"]
+                .map(|page| old.page(page).unwrap_or_default())
+                .concat();
         let rights = pages
             .lines()
             .find(|line| line.starts_with("ACL SETUSER ") && line.contains(" ~job "))

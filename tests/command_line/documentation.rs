@@ -4,6 +4,7 @@
 mod messages;
 mod moving;
 mod procedures;
+mod recipes;
 mod secure_setup;
 mod server_hints;
 mod shape;
@@ -82,26 +83,31 @@ fn section(path: &str, heading: &str) -> String {
 
 /// The sections whose code blocks need more than a fresh Redis. `moving` and `procedures` run them.
 const PROCEDURES: [(&str, &str); 8] = [
-    ("docs/operating-redis.md", "Restart Redis"),
-    ("docs/operating-redis.md", "Move to another Redis"),
-    ("docs/operating-redis.md", "If the URL stays the same"),
-    ("docs/operating-redis.md", "If the URL changes"),
-    ("docs/operating-redis.md", "If the new server cannot copy the old one"),
-    ("docs/operating-redis.md", "Log in with short-lived tokens"),
-    ("docs/cron.md", "Convert a crontab"),
-    ("docs/leader-election.md", "Pause the daemon"),
+    ("docs/redis/restart-and-move.md", "Restart Redis"),
+    ("docs/redis/restart-and-move.md", "Move to another Redis"),
+    ("docs/redis/restart-and-move.md", "If the URL stays the same"),
+    ("docs/redis/restart-and-move.md", "If the URL changes"),
+    ("docs/redis/restart-and-move.md", "If the new server cannot copy the old one"),
+    ("docs/redis/tls-and-acl.md", "Log in with short-lived tokens"),
+    ("docs/guide/cron.md", "Convert a crontab"),
+    ("docs/guide/daemons.md", "Pause the daemon"),
 ];
 
 /// The path and text of each documentation page.
 fn pages() -> Vec<(PathBuf, String)> {
-    let docs = fs::read_dir(Path::new(HOME).join("docs")).expect("docs/");
-    let docs = docs.map(|entry| entry.expect("a file").path());
     let others = ["README.md", "CONTRIBUTING.md", "examples/README.md"]
         .map(|file| Path::new(HOME).join(file));
-    let pages = docs
-        .chain(others)
-        .filter(|path| path.extension().is_some_and(|extension| extension == "md"));
+    let pages = pages_below(&Path::new(HOME).join("docs")).into_iter().chain(others);
     pages.map(|path| (path.clone(), fs::read_to_string(path).expect("a page"))).collect()
+}
+
+/// The Markdown files in `folder`, at any depth.
+pub(crate) fn pages_below(folder: &Path) -> Vec<PathBuf> {
+    let entries =
+        fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("a file").path());
+    let files =
+        entries.flat_map(|path| if path.is_dir() { pages_below(&path) } else { vec![path] });
+    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
 }
 
 /// The environment in which a reader pastes commands: stub programs and a Redis.
@@ -193,7 +199,7 @@ fn every_command_works_when_pasted() {
         for (kind, lines) in blocks(&text).into_iter().filter(|block| !procedures.contains(block)) {
             // `tutorial` and `messages` check these blocks.
             if lines.starts_with("# terminal ")
-                || (kind == "text" && file.ends_with("troubleshooting.md"))
+                || (kind == "text" && file.ends_with("exit-codes.md"))
             {
                 continue;
             }
@@ -258,10 +264,6 @@ fn check_shell_block(reader: &Reader, lines: &str) {
     if lines.contains("pgrep") && tools::find("pgrep").is_none() {
         return;
     }
-    if lines.contains("$(cat reboot-token)") {
-        // This block continues the one before it.
-        reader.run("redlock-run acquire --ttl 1h reboot >reboot-token").expect_status(0);
-    }
     let outcome = reader.run(lines);
     // pgrep(1) must find nothing, so it exits 1.
     let status = i32::from(lines.contains("pgrep"));
@@ -309,7 +311,8 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn no_relative_link_is_broken() {
-    links_lead_somewhere(pages().into_iter().map(|(file, _)| file));
+    let others = ["ARCHITECTURE.md", "CHANGELOG.md"].map(|file| Path::new(HOME).join(file));
+    links_lead_somewhere(pages().into_iter().map(|(file, _)| file).chain(others));
 }
 
 pub(crate) fn links_lead_somewhere(pages: impl IntoIterator<Item = PathBuf>) {
@@ -341,7 +344,7 @@ fn every_option_variable_and_status_is_documented() {
         let _ = outcome.any_output();
         text
     };
-    let options = page("docs/options.md") + &page("docs/configuration.md");
+    let options = page("docs/reference/commands.md") + &page("docs/reference/configuration.md");
     // Strip the roff font escapes.
     let manual = ["\\fR", "\\fB", "\\fI"]
         .iter()
@@ -362,23 +365,21 @@ fn every_option_variable_and_status_is_documented() {
     for word in all {
         assert!(
             known.contains(&word),
-            "neither docs/options.md nor docs/configuration.md explains {word}"
+            "neither docs/reference/commands.md nor docs/reference/configuration.md explains {word}"
         );
     }
-    let exit_codes = page("docs/exit-codes.md");
+    let exit_codes = page("docs/reference/exit-codes.md");
     for status in [64, 69, 70, 71, 75, 76, 77, 78, 79, 124, 126, 127] {
         assert!(exit_codes.contains(&format!("\n| {status} |")), "{status}");
     }
 }
 
 #[test]
-fn the_readme_links_to_every_page() {
-    let readme = page("README.md");
-    for (file, _) in
-        pages().iter().filter(|(file, _)| file.parent().is_some_and(|dir| dir.ends_with("docs")))
-    {
-        let name = file.file_name().expect("a name").to_string_lossy();
-        assert!(readme.contains(&format!("(docs/{name})")), "{name}");
+fn the_index_links_to_every_page() {
+    let (docs, index) = (Path::new(HOME).join("docs"), page("docs/README.md"));
+    for file in pages_below(&docs) {
+        let name = file.strip_prefix(&docs).expect("a page below docs/").to_string_lossy();
+        assert!(name == "README.md" || index.contains(&format!("({name})")), "{name}");
     }
 }
 
@@ -413,13 +414,16 @@ fn every_member_of_the_json_and_every_metric_is_documented() {
     assert!(objects.len() > 5 && metrics.len() > 20, "{printed}");
     while let Some(object) = objects.pop() {
         for (name, value) in object.as_object().into_iter().flatten() {
-            assert!(is_in("docs/json.md", name), "docs/json.md lacks {name}");
+            assert!(
+                is_in("docs/reference/status.md", name),
+                "docs/reference/status.md lacks {name}"
+            );
             objects.push(value.clone());
         }
     }
     for name in
         metrics.iter().filter_map(|line| line.strip_prefix("redlock_run_")?.split('{').next())
     {
-        assert!(is_in("docs/monitoring.md", name), "docs/monitoring.md lacks {name}");
+        assert!(is_in("docs/reference/status.md", name), "docs/reference/status.md lacks {name}");
     }
 }

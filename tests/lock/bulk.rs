@@ -160,7 +160,7 @@ fn a_cluster_is_listed_whole_or_not_at_all() {
     for number in 0..12 {
         at(&cluster.url(0), &["--key", &format!("jobs:{number}"), "false"]).expect_status(1);
     }
-    let docs = include_str!("../../docs/tls-and-acl.md");
+    let docs = include_str!("../../docs/redis/tls-and-acl.md");
     let viewer = docs.lines().find(|line| line.starts_with("ACL SETUSER viewer")).expect("a line");
     let url = cluster.url(0).replace("//", "//viewer:PASSWORD@");
     cluster.send_to_all(viewer);

@@ -96,7 +96,7 @@ fn an_attempt_on_a_held_lock_costs_one_round_trip() {
 #[test]
 fn holders_and_waiters_cause_no_error_replies() {
     if !Flavour::Redis6_2.needed_to("count error replies")
-        || is_6_2_6_which("makes a run repeat renewals, as docs/redis.md says")
+        || is_6_2_6_which("makes a run repeat renewals, as docs/redis/setup.md says")
     {
         return;
     }

@@ -6,7 +6,7 @@ use std::{env, fs};
 
 use redlock_run::escape::shell_word;
 
-use crate::command_line::documentation::links_lead_somewhere;
+use crate::command_line::documentation::{links_lead_somewhere, pages_below};
 use crate::support::jobs::write_executable;
 use crate::support::{JobDir, Outcome, Run, tools};
 
@@ -47,11 +47,7 @@ fn the_archive_contains_every_file_that_its_docs_refer_to() {
     in_shell(&dir, "tar -xzf dist/*.tar.gz --strip-components=1; ./redlock-run")
         .stdout("packed\n")
         .expect_status(0);
-    let folders = ["", "docs", "examples"].map(|folder| dir.path().join(folder));
-    let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("a folder"));
-    let files = files.map(|file| file.expect("a file").path());
-    let pages: Vec<_> =
-        files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect();
+    let pages = pages_below(dir.path());
     assert!(pages.len() > 10, "{pages:?}");
     links_lead_somewhere(pages);
     // The archive's README tells users to install this file.
@@ -61,6 +57,18 @@ fn the_archive_contains_every_file_that_its_docs_refer_to() {
         manual,
         fs::read_to_string(Path::new(REPO_ROOT).join("man/redlock-run.1")).expect("the manual")
     );
+}
+
+#[test]
+fn the_debian_package_contains_every_file_that_its_docs_refer_to() {
+    if tools::find("dpkg-deb").is_none() {
+        return;
+    }
+    let dir = pack("deb");
+    in_shell(&dir, "dpkg-deb --extract dist/*.deb root").expect_status(0);
+    let pages = pages_below(&dir.path().join("root/usr/share/doc/redlock-run"));
+    assert!(pages.len() > 10, "{pages:?}");
+    links_lead_somewhere(pages);
 }
 
 #[test]

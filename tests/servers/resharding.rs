@@ -19,7 +19,7 @@ fn at(url: &str, args: &[&str]) -> Run {
 
 /// Creates the user `jobs` with what the docs grant it for a cluster, and returns its URL.
 fn documented_url(cluster: &Cluster) -> String {
-    let row = include_str!("../../docs/tls-and-acl.md")
+    let row = include_str!("../../docs/redis/tls-and-acl.md")
         .lines()
         .find(|line| line.contains("` | a cluster"));
     let further = row.and_then(|row| row.split('`').nth(1)).expect("a row").replace('\\', "");

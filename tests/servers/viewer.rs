@@ -6,7 +6,7 @@ use crate::support::{Run, Server};
 
 /// The `ACL SETUSER` line of the docs for this user.
 pub(super) fn documented_user(name: &str) -> &'static str {
-    let mut lines = include_str!("../../docs/tls-and-acl.md").lines();
+    let mut lines = include_str!("../../docs/redis/tls-and-acl.md").lines();
     lines.find(|line| line.starts_with(&format!("ACL SETUSER {name} "))).expect("a line")
 }
 

@@ -233,7 +233,7 @@ fn recipe(file: &str, separator: &str, marker: &str) -> String {
 /// Only the shell gets the signal, and the lock becomes free after that.
 #[test]
 fn the_recipes_without_keep_alive_do_not_lose_the_token_to_a_signal_during_the_wait() {
-    let in_docs = |marker| recipe("docs/ci-deployments.md", "```", marker);
+    let in_docs = |marker| recipe("docs/reference/commands.md", "```", marker);
     let recipes = [
         (in_docs("exec redlock-run acquire"), in_docs("sh\ntest ! -s")),
         (in_docs("trap 'exit"), String::new()),

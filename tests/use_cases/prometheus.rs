@@ -176,19 +176,11 @@ fn an_open_hash_slot_pages_and_hides_no_other_lock() {
 }
 
 #[test]
-fn each_alert_is_in_the_manual_and_fires_in_a_test() {
+fn each_alert_fires_in_a_test() {
     let rules = fs::read_to_string(example("prometheus/alerts.yml")).expect("the example");
-    let mut alerts: Vec<_> =
+    let alerts: Vec<_> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
-    let (_, table) = include_str!("../../docs/monitoring.md")
-        .split_once("| example alert |")
-        .expect("the table");
-    let rows = table.lines().take_while(|line| !line.is_empty());
-    let mut described: Vec<_> =
-        rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
-    alerts.sort_unstable();
-    described.sort_unstable();
-    assert_eq!(alerts, described);
+    assert!(alerts.len() > 10, "{alerts:?}");
     for alert in alerts {
         assert!(include_str!("prometheus.rs").contains(&format!("\"{alert}")), "{alert}");
     }

@@ -1,8 +1,8 @@
 //! Masters with replicas, under Sentinel or in a cluster, and the schedule of their faults.
 //!
 //! There is one fault at a time, and the next one comes only when all replicas have caught up.
-//! Otherwise a replica with old data could be promoted, which docs/high-availability.md lists as a
-//! way to lose a lock.
+//! Otherwise a replica with old data could be promoted, which docs/redis/high-availability.md lists
+//! as a way to lose a lock.
 //!
 //! An overloaded machine causes failovers of its own. So no request in this module must succeed.
 

@@ -77,10 +77,10 @@ impl Hold<'_> {
         self.owner.number != self.call.number
     }
 
-    /// Whether a late KILL explains that the job still ran after `moment`, as docs/guarantees.md
-    /// admits for an overloaded machine. The job's lease must have been able to end. The margin
-    /// between KILL and the end of the lease must absorb ordinary delays, so the stall must exceed
-    /// the overrun by a third of that margin.
+    /// Whether a late KILL explains that the job still ran after `moment`, as
+    /// docs/design/guarantees.md admits for an overloaded machine. The job's lease must have been
+    /// able to end. The margin between KILL and the end of the lease must absorb ordinary delays,
+    /// so the stall must exceed the overrun by a third of that margin.
     pub(super) fn late_kill(&self, moment: Moment) -> Excuse {
         let overrun = self.last.since(moment).as_duration();
         let is_explained = self.call.kind != Kind::Acquire

@@ -18,7 +18,7 @@ use crate::support::Client;
 /// Once all nodes are healthy, requests in transit arrive within this time.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a run that exits waits for the nodes beyond a majority. docs/high-availability.md
+/// How long a run that exits waits for the nodes beyond a majority. docs/redis/high-availability.md
 /// admits that a slower one may keep the key.
 const SLOW_NODE: Duration = Duration::from_millis(50);
 

@@ -104,7 +104,7 @@ fn outages_during(round: &Round, from: Moment, until: Moment) -> impl Iterator<I
 }
 
 /// An overloaded machine can make a replica count as dead, and then have it promoted with old data.
-/// docs/high-availability.md says that this loses locks. The test's own faults never do that.
+/// docs/redis/high-availability.md says that this loses locks. The test's own faults never do that.
 fn unplanned_failover(round: &Round) -> Excuse {
     let (all, planned) = round.servers.failovers();
     (all > planned && stalled(round.began, Moment::now()) > STALL_FOR_FAILOVER)

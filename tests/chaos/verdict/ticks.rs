@@ -1,4 +1,4 @@
-//! The rules of ticks: each is completed once, except as docs/cron.md admits.
+//! The rules of ticks: each is completed once, except as docs/guide/cron.md admits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -25,7 +25,7 @@ const MISTAKES: &str = r#"exec 2>&1
     redis-cli CONFIG SET requirepass secret; redlock-run -n -k job backup"#;
 
 #[test]
-fn troubleshooting_quotes_real_messages() {
+fn the_reference_quotes_real_messages() {
     if tools::find("redis-cli").is_none() {
         return;
     }
@@ -34,7 +34,7 @@ fn troubleshooting_quotes_real_messages() {
     reader.server.kill();
     printed += &reader.run("redlock-run -n -k job backup").any_output().stderr_text();
     let real: Vec<String> = printed.lines().map(shape).collect();
-    let blocks = blocks(&page("docs/troubleshooting.md"));
+    let blocks = blocks(&page("docs/reference/exit-codes.md"));
     let quoted: Vec<&str> = blocks
         .iter()
         .filter(|(kind, _)| kind == "text")

@@ -1,5 +1,5 @@
-//! Moves to another Redis by each procedure of docs/operating-redis.md, under a daemon with a
-//! standby and scheduled jobs.
+//! Moves to another Redis by each procedure of docs/redis/restart-and-move.md, under a daemon with
+//! a standby and scheduled jobs.
 
 use std::fs;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Outcome, Run, Running, tools, wait_until};
 
-const PAGE: &str = "docs/operating-redis.md";
+const PAGE: &str = "docs/redis/restart-and-move.md";
 const HOSTS: [&str; 2] = ["web1", "web2"];
 
 /// The servers have the same port, as they must if only a DNS record changes.

@@ -1,4 +1,4 @@
-//! Follows the complete setup of docs/tls-and-acl.md, and uses every subcommand with it.
+//! Follows the complete setup of docs/redis/tls-and-acl.md, and uses every subcommand with it.
 
 use super::{blocks, page};
 use crate::support::certificates::Certificates;
@@ -25,7 +25,7 @@ const EVERY_SUBCOMMAND: &str = r#"
 fn everything_works_with_the_complete_setup() {
     let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &["--appendonly", "yes"]);
-    let (text, dir) = (page("docs/tls-and-acl.md"), JobDir::new());
+    let (text, dir) = (page("docs/redis/tls-and-acl.md"), JobDir::new());
     let user = text.lines().find(|line| line.starts_with("ACL SETUSER jobs ")).expect("the user");
     server.redis.send(&user.split(' ').collect::<Vec<_>>());
     let (_, config) =

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::page;
+use super::section;
 use crate::support::configured::ConfiguredServer;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::write_executable;
@@ -130,13 +130,14 @@ fn the_memory_hint_warns_the_owner_of_a_cache_and_lasts_beyond_a_restart() {
 }
 
 #[test]
-fn the_manual_quotes_these_hints() {
-    let Some(server) = server_with_other_data("maxmemory 100mb\nmaxmemory-policy allkeys-lru\n")
-    else {
-        return;
-    };
-    let manual = page("docs/operating-redis.md");
-    for hint in ["memory", "persistence"].iter().flat_map(|subject| check(&server, subject).hints) {
-        assert!(manual.contains(&format!("hint: {hint}\n")), "{hint}");
-    }
+fn the_manual_turns_persistence_on_by_the_steps_of_the_hint() {
+    let Some(server) = server_with_other_data("") else { return };
+    let hints = check(&server, "persistence").hints.join("\n");
+    let manual = section("docs/redis/setup.md", "Turn on persistence");
+    let steps = manual.split("\n\n").find(|text| text.starts_with("1. ")).expect("the steps");
+    let quoted = steps.split('`').skip(1).step_by(2);
+    let commands: Vec<_> = quoted.filter(|text| !["redis-cli", "check"].contains(text)).collect();
+    assert_eq!(commands.len(), 7, "{commands:?}");
+    let places: Vec<_> = commands.iter().map(|text| hints.find(text).expect(text)).collect();
+    assert!(places.is_sorted(), "{commands:?}\n{hints}");
 }

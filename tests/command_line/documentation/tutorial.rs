@@ -70,7 +70,8 @@ fn the_tutorial_shows_the_real_output() {
     // The last pid that the page has shown, and the real one in its place.
     let mut pids = None;
     let mut compared = 0;
-    for (_, block) in blocks(&page("docs/tutorial.md")).iter().filter(|(kind, _)| kind == "console")
+    for (_, block) in
+        blocks(&page("docs/guide/getting-started.md")).iter().filter(|(kind, _)| kind == "console")
     {
         let (label, lines) = block.split_once('\n').expect("a label");
         let number =

@@ -91,8 +91,8 @@ fn supervised_daemons_do_not_overlap_in_an_empty_restart_if_the_standbys_have_se
             }
             hosts.count("started") > restart && server.waiters() == 2
         });
-        // A waiter that has not seen the leader yet is a limit that docs/guarantees.md lists. Each
-        // attempt renews its entry.
+        // A waiter that has not seen the leader yet is a limit that docs/design/guarantees.md
+        // lists. Each attempt renews its entry.
         let entries = || server.redis.query::<Vec<String>>(&["ZRANGE", QUEUE, "0", "-1"]);
         let before = entries();
         wait_until("both have seen the leader", SOON, || {

@@ -1,7 +1,7 @@
 //! Three hosts whose supervisors restart a daemon with `--standby`, in real time.
 //!
 //! `SEED` gives other faults. With `--nocapture`, the second test prints the hand-over times of
-//! docs/leader-election.md.
+//! docs/guide/daemons.md.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};

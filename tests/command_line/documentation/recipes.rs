@@ -1,0 +1,134 @@
+//! Follows each recipe that decides whether a job runs, with a second host or a second call.
+
+use super::{Reader, blocks, page, section};
+use crate::support::wait::SOON;
+use crate::support::{Running, wait_until};
+
+/// Logs its start, and runs until the file `ends` exists.
+const WORKS: &str = "echo start >>starts; until [ -e ends ]; do sleep 0.1; done";
+
+/// The code below `heading`, without the times of a crontab line.
+fn recipe(heading: &str) -> String {
+    let (kind, code) = blocks(&section("docs/guide/recipes.md", heading)).remove(0);
+    let start = if kind == "crontab" { code.find("redlock-run").expect("a run") } else { 0 };
+    code[start..].to_owned()
+}
+
+fn starts(reader: &Reader) -> usize {
+    if reader.dir.has("starts") { reader.dir.read("starts").lines().count() } else { 0 }
+}
+
+/// Starts `line`, and returns when one more job is working.
+fn working(reader: &Reader, line: &str) -> Running {
+    let before = starts(reader);
+    let run = reader.shell(line).spawn();
+    wait_until("the job has started", SOON, || starts(reader) > before);
+    run
+}
+
+fn wait_for_a_waiter(reader: &Reader, key: &str) {
+    wait_until("a run waits", SOON, || reader.server.redis.exists(&format!("{key}:intent")));
+}
+
+fn let_finish(reader: &Reader, runs: impl IntoIterator<Item = Running>) {
+    reader.dir.script("ends", "");
+    for mut run in runs {
+        run.finish().any_output().expect_status(0);
+    }
+}
+
+#[test]
+fn a_job_that_is_already_running_is_skipped_silently() {
+    let (reader, line) = (Reader::new(), recipe("Skip a job if it is already running"));
+    reader.put("sync", WORKS);
+    let first = working(&reader, &line);
+    reader.run(&line).expect_status(0);
+    let_finish(&reader, [first]);
+    assert_eq!(starts(&reader), 1);
+}
+
+#[test]
+fn a_wait_for_a_free_lock_ends_after_the_job_and_leaves_no_record() {
+    let reader = Reader::new();
+    reader.put("deploy.sh", WORKS);
+    let deployment = working(&reader, "redlock-run --key deploy ./deploy.sh");
+    let line = format!("{}test -e ends", recipe("Wait until a lock is free"));
+    let wait = reader.shell(&line).spawn();
+    wait_for_a_waiter(&reader, "deploy");
+    let_finish(&reader, [deployment, wait]);
+    let count = "redlock-run status --history --json deploy | wc -l";
+    reader.run(count).stdout("1\n").expect_status(0);
+}
+
+#[test]
+fn a_burst_of_triggers_causes_one_further_run() {
+    let (reader, lines) = (Reader::new(), recipe("Collapse a burst of triggers"));
+    reader.put("reindex", WORKS);
+    let first = working(&reader, &lines);
+    let second = reader.shell(&lines).spawn();
+    wait_for_a_waiter(&reader, "index");
+    for _ in 0..3 {
+        reader.run(&lines).any_output().expect_status(0);
+    }
+    let_finish(&reader, [first, second]);
+    assert_eq!(starts(&reader), 2);
+    reader.run(&lines).any_output().expect_status(0);
+    assert_eq!(starts(&reader), 3);
+}
+
+#[test]
+fn a_second_alert_is_sent_only_when_the_lock_has_expired() {
+    let (reader, line) = (Reader::new(), recipe("Do something at most once in ten minutes"));
+    for code in [0, 75] {
+        reader.run(&line).any_output().expect_status(code);
+    }
+    assert_eq!(reader.calls(), ["send-alert"]);
+    assert!((300_000..=600_000).contains(&reader.server.redis.pttl("alert")));
+    reader.server.redis.send(&["PEXPIRE", "alert", "0"]);
+    reader.run(&line).any_output().expect_status(0);
+    assert_eq!(reader.calls(), ["send-alert"]);
+}
+
+#[test]
+fn the_third_host_restarts_only_when_another_answers_again() {
+    let (reader, lines) = (Reader::new(), recipe("Restart a fleet, two hosts at a time"));
+    reader.put("bin/curl", WORKS);
+    let [first, second] = [(); 2].map(|()| working(&reader, &lines));
+    let third = reader.shell(&lines).spawn();
+    wait_for_a_waiter(&reader, "restart");
+    assert_eq!(reader.calls(), ["systemctl"; 2]);
+    let_finish(&reader, [first, second, third]);
+    assert_eq!(reader.calls(), ["systemctl"]);
+}
+
+#[test]
+fn a_start_after_an_outage_catches_up_once() {
+    let (reader, line) = (Reader::new(), recipe("Catch up after an outage"));
+    // It is three o'clock in the reader's zone, so this tick was hours ago.
+    let line = line.replace("0 3 ", "0 20 ");
+    for _ in 0..3 {
+        reader.run(&line).any_output().expect_status(0);
+    }
+    assert_eq!(reader.calls(), ["backup"]);
+}
+
+#[test]
+fn a_failed_job_is_retried_until_a_host_succeeds() {
+    // A daily tick cannot pass during the test.
+    let line = recipe("Retry on another host").replace("*/5 * ", "0 3 ");
+    let reader = Reader::new();
+    for (job_code, run_code) in [(3, 75), (3, 75), (0, 0), (3, 0)] {
+        reader.put("bin/report", &format!("echo start >>starts; exit {job_code}"));
+        reader.run(&line).any_output().expect_status(run_code);
+    }
+    assert_eq!(starts(&reader), 3);
+}
+
+#[test]
+fn a_script_that_wraps_itself_runs_once_and_has_the_lock() {
+    let text = page("docs/design/comparison.md");
+    let line = text.split('`').find(|code| code.contains("exec redlock-run")).expect("the line");
+    let reader = Reader::new();
+    reader.put("script", &format!("{line}\necho \"$1\"; redlock-run status job >/dev/null"));
+    reader.run("./script 'a b'").stdout("a b\n").expect_status(0);
+}
