@@ -63,9 +63,10 @@ fn only_the_main_process_gets_a_signal_whatever_its_cause() {
         let script = format!("trap 'echo got it' {signal}; {child} & setsid {child} & {IDLES}");
         Job::start(&["--ttl", "10m", "--kill-after", "5m"], &script, 2)
     });
-    for ((_, cause), mut job) in causes.into_iter().zip(jobs) {
+    for ((_, cause), job) in causes.into_iter().zip(jobs) {
         cause(&job);
-        job.run.wait_for_stdout("got it");
+        // After KILL, the guard sends the signal when the run has already exited.
+        wait_until("the job has the signal", SOON, || job.run.stdout_so_far().contains("got it"));
         stays("the children live", Duration::from_millis(100), || {
             !job.sleepers.iter().any(Process::is_dead)
         });
