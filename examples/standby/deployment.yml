@@ -13,6 +13,8 @@ spec:
       labels:
         app: beat
     spec:
+      # Raise this if the daemon needs longer to finish its work after TERM.
+      terminationGracePeriodSeconds: 30
       # A standby on the leader's node would be lost together with the leader.
       topologySpreadConstraints:
         - maxSkew: 1

@@ -136,7 +136,8 @@ fn the_manual_turns_persistence_on_by_the_steps_of_the_hint() {
     let manual = section("docs/redis/setup.md", "Turn on persistence");
     let steps = manual.split("\n\n").find(|text| text.starts_with("1. ")).expect("the steps");
     let quoted = steps.split('`').skip(1).step_by(2);
-    let commands: Vec<_> = quoted.filter(|text| !["redis-cli", "check"].contains(text)).collect();
+    let commands: Vec<_> =
+        quoted.filter(|text| text.contains(char::is_uppercase) || text.contains(':')).collect();
     assert_eq!(commands.len(), 7, "{commands:?}");
     let places: Vec<_> = commands.iter().map(|text| hints.find(text).expect(text)).collect();
     assert!(places.is_sorted(), "{commands:?}\n{hints}");
