@@ -15,7 +15,8 @@ const SENTINEL: [&str; 2] = ["--sentinel", MASTER];
 /// Starts a waiter, fails over, calls `release` 2 s later, and expects the waiter to start without
 /// a lock delay.
 fn assert_no_delay(group: &SentinelGroup, waiters: &Waiters<'_>, release: impl FnOnce()) {
-    let mut waiter = waiters.wait("waiter", &[&SENTINEL[..], &["-w", "2m"]].concat(), ":");
+    // Without a terminal, only `-v` prints the message about a lock delay.
+    let mut waiter = waiters.wait("waiter", &[&SENTINEL[..], &["-v", "-w", "2m"]].concat(), ":");
     group.fail_over();
     let new_master = &group.servers[1];
     stays("the lock is held", Duration::from_secs(2), || new_master.redis.exists(KEY));
@@ -75,4 +76,13 @@ fn a_release_by_a_user_with_the_fewest_permissions_causes_no_delay() {
     assert_release_causes_no_delay(
         "~job ~job:* +eval +type +pttl +getrange +zrem +del +rpush +pexpire +wait",
     );
+}
+
+#[test]
+fn a_lock_of_acquire_that_expires_just_after_it_causes_no_delay() {
+    let Some(group) = group() else { return };
+    let waiters = Waiters::at(group.urls(), &group.servers[..1]);
+    let acquire = [&["acquire", "--ttl", "1h", "-w", "20s"][..], &SENTINEL, &[KEY]].concat();
+    waiters.command(&acquire).finish().any_output().expect_status(0);
+    assert_no_delay(&group, &waiters, || group.servers[1].redis.send(&["PEXPIRE", KEY, "1"]));
 }
