@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
+
 use crate::lock::waiters::{Waiters, end};
 use crate::support::flavour::Flavour;
 use crate::support::jobs::KEY;
@@ -17,12 +19,17 @@ const SENTINEL: [&str; 2] = ["--sentinel", MASTER];
 fn assert_no_delay(group: &SentinelGroup, waiters: &Waiters<'_>, release: impl FnOnce()) {
     // Without a terminal, only `-v` prints the message about a lock delay.
     let mut waiter = waiters.wait("waiter", &[&SENTINEL[..], &["-v", "-w", "2m"]].concat(), ":");
+    // A waiter may go on asking the old master for some seconds, which moves the counter's expiry
+    // only there. That depends on timing, so hold the waiter and make the difference by hand.
+    waiter.wait_for_stderr("in the wait queue");
+    waiter.signal(SIGSTOP);
     group.fail_over();
     let new_master = &group.servers[1];
+    let earlier = new_master.redis.pttl("job:fence") - 5000;
+    new_master.redis.send(&["PEXPIRE", "job:fence", &earlier.to_string()]);
     stays("the lock is held", Duration::from_secs(2), || new_master.redis.exists(KEY));
     std::thread::scope(|scope| {
-        // Sentinel would do this after about ten seconds. Until then, the waiter asks the old
-        // master.
+        // Sentinel would do this after about ten seconds.
         let old_master = group.servers[0].redis.clone();
         let follow =
             ["REPLICAOF".to_owned(), "127.0.0.1".to_owned(), new_master.port().to_string()];
@@ -32,6 +39,7 @@ fn assert_no_delay(group: &SentinelGroup, waiters: &Waiters<'_>, release: impl F
         });
         release();
     });
+    waiter.signal(SIGCONT);
     wait_until("the waiter has run", 3 * SOON, || waiters.served() == "waiter");
     let outcome = waiter.finish();
     outcome.check(!outcome.stderr_text().contains("forgotten"), "no lock delay");
