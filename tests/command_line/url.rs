@@ -1,7 +1,10 @@
 //! Redis addresses: the accepted forms, and the precedence of their sources.
 
-use crate::support::jobs::{KEY, sh};
-use crate::support::{Run, Server};
+use nix::sys::signal::Signal::SIGKILL;
+
+use crate::support::jobs::{KEY, SLEEPS, sh};
+use crate::support::wait::SOON;
+use crate::support::{Run, Server, wait_until};
 
 #[test]
 fn precedence_is_the_option_then_redlock_run_url_then_redis_url() {
@@ -56,6 +59,20 @@ fn a_socket_path_may_be_relative_and_contain_spaces_and_at_signs() {
                 .expect_status(0);
         }
     }
+}
+
+/// The guard leaves the working directory, and so needs the whole path.
+#[test]
+fn a_killed_run_is_released_through_a_relative_socket_in_a_deep_directory() {
+    let server = Server::start();
+    let deep = server.dir().join("d".repeat(150));
+    std::fs::create_dir(&deep).expect("a directory");
+    std::os::unix::fs::symlink(server.socket(), deep.join("redis.sock")).expect("a link");
+    let run = sh(&server, &["--ttl", "10m"], SLEEPS).env("REDLOCK_RUN_URL", "./redis.sock");
+    let mut run = run.in_dir(&deep).spawn();
+    run.job();
+    run.signal(SIGKILL);
+    wait_until("the guard has released the lock", SOON, || !server.redis.exists(KEY));
 }
 
 #[test]
