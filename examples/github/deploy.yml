@@ -13,7 +13,7 @@ jobs:
       # The program is one static file; `make dist` packs it.
       - name: Get redlock-run
         run: |
-          curl -fsSL https://files.example.com/redlock-run-1.2.0-x86_64-linux.tar.gz |
+          curl -fsSL https://files.example.com/redlock-run-1.3.0-x86_64-linux.tar.gz |
             sudo tar -xz -C /usr/local/bin --strip-components=1 --wildcards --no-wildcards-match-slash '*/redlock-run'
       # exec: a cancelled job sends its signal to the shell alone. So it reaches redlock-run, and the lock is freed.
       # --newest: this deployment is skipped if that of a later commit has started.
