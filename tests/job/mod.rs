@@ -12,6 +12,8 @@ mod exit_status;
 mod guard;
 /// Signals before the job starts.
 mod interrupts;
+/// Real launchers, such as su and sudo, against every way to end a job.
+mod launchers;
 /// Unusual jobs and systems.
 mod odd_jobs;
 /// Containers in which no thread can be started.

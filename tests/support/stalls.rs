@@ -66,6 +66,16 @@ pub(crate) fn since(start: Instant) -> Duration {
     between(now - start.elapsed(), now)
 }
 
+/// The longest single stall since `start`. Only that can explain a missed renewal or a wrong order,
+/// because a process that runs between two stalls catches up.
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) fn longest_since(start: Instant) -> Duration {
+    let from = SystemTime::now() - start.elapsed();
+    let seen = STALLS.lock().expect("not poisoned");
+    let length = |(began, ended): &Stall| ended.duration_since(from.max(*began)).ok();
+    seen.iter().filter_map(length).max().unwrap_or_default()
+}
+
 /// Asserts that less than `limit` has passed since `start`.
 #[track_caller]
 pub(crate) fn assert_within(what: &str, start: Instant, limit: Duration) {
