@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The time within which a command usually exits after a signal has asked it to. A later exit is
 /// assumed to have another cause.
-const TYPICAL_EXIT_TIME: Duration = Duration::from_secs(10);
+pub(super) const TYPICAL_EXIT_TIME: Duration = Duration::from_secs(10);
 
 /// How a process ended. (nix's `WaitStatus` cannot represent real-time signals.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,38 @@ pub enum TerminationTrigger {
     TimeLimit,
     /// Somebody has called `stop --force`. The lock is kept while the job ends.
     Force,
+}
+
+/// Why processes of a job get KILL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KillReason {
+    /// The lease ends. The lock cannot be kept for a process that survives.
+    Lease,
+    /// `--kill-after` has passed since the time limit, or since `stop --force`.
+    Cutoff,
+    /// `--kill-after` has passed since the end of a leader that was asked to end, or was killed.
+    Leftovers,
+}
+
+/// A process that a message names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NamedProcess {
+    pub pid: i32,
+    pub name: ProcessName,
+}
+
+/// The kernel's short name of a process. It has a fixed size, so that the guard can send it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProcessName([u8; 15]);
+
+impl ProcessName {
+    pub(super) fn new(name: &[u8]) -> Self {
+        Self(std::array::from_fn(|index| name.get(index).copied().unwrap_or(0)))
+    }
+
+    pub fn as_bytes(&self) -> &[u8] {
+        self.0.split(|byte| *byte == 0).next().unwrap_or_default()
+    }
 }
 
 impl JobEnd {

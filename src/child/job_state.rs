@@ -2,12 +2,11 @@
 
 use super::end::{JobEnd, JobEndReason, JobStatus, TerminationTrigger};
 use super::shared_state::{EndScope, SharedState};
-use super::sys;
 use crate::clock::BootTime;
 use std::time::Duration;
 
 /// How long the wrapper waits for the job to die after KILL. Must exceed
-/// `shutdown::NESTED_GUARD_GRACE_PERIOD`, the time that guards of nested runs get to release their
+/// `NESTED_GUARD_GRACE_PERIOD` in `shutdown`, the time that guards of nested runs get to release their
 /// locks.
 pub(super) const UNKILLABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -39,9 +38,10 @@ pub(super) struct JobState {
     /// The job was sent KILL because of [`Self::cutoff_trigger`]. The wrapper waits for as long as
     /// the job survives.
     pub(super) was_killed_at_cutoff: bool,
-    /// When the wrapper learned that a process of the job was sent KILL, for a reason other than
-    /// the time limit or `stop --force`.
+    /// When the wrapper learned that the job was sent KILL because of its lease.
     pub(super) killed_at: Option<BootTime>,
+    /// Whether a process that was sent KILL has been reported.
+    pub(super) has_reported_victim: bool,
     /// The reason for the job's end, as known when the guard died. `None` unless the guard has
     /// died.
     pub(super) reason_at_guard_death: Option<JobEndReason>,
@@ -90,8 +90,13 @@ impl JobState {
         self.was_ended_by_lease.then_some(JobEndReason::Lease).or(timed_out)
     }
 
-    /// Returns how the job ended, or `None` if the job is not over yet.
-    pub(super) fn end_if_over(&self, shared: SharedState) -> Option<JobEnd> {
+    /// Returns how the job ended, or `None` if the job is not over yet. `may_signal_all` tells
+    /// whether we are permitted to signal each process that has survived KILL.
+    pub(super) fn end_if_over(
+        &self,
+        shared: SharedState,
+        may_signal_all: impl FnOnce() -> bool,
+    ) -> Option<JobEnd> {
         let status = if let JobPhase::Ended(_, status) = self.phase { Some(status) } else { None };
         let reason = match self.phase {
             JobPhase::Failed(reason) => reason,
@@ -101,7 +106,7 @@ impl JobState {
                 status.end_reason(self.termination_reason_so_far(), self.reason_at_guard_death)
             }
             _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE_TIMEOUT) => {
-                if sys::may_signal(self.pid()) {
+                if may_signal_all() {
                     JobEndReason::Unkillable
                 } else {
                     JobEndReason::AnotherUser

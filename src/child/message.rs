@@ -3,7 +3,7 @@
 //! Each message is one packet, so it arrives whole and in order. The wrapper can still read the
 //! messages of a guard that is dead.
 
-use super::end::{JobEndReason, JobStatus, TerminationTrigger};
+use super::end::{JobEndReason, JobStatus, KillReason, NamedProcess, TerminationTrigger};
 use super::shared_state::EndScope;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
@@ -37,10 +37,10 @@ pub(super) enum Report {
     Ended(JobStatus),
     /// The whole job must end, and has been sent TERM.
     TermSent(TerminationTrigger),
-    /// The whole job was sent KILL.
-    KillSent(TerminationTrigger),
-    /// The processes left in the leader's group were sent KILL after `--kill-after`.
-    LeftoversKilled,
+    /// The processes that must end were sent KILL.
+    KillSent(KillReason),
+    /// This process is the first that was still alive when it was sent KILL.
+    Killed(NamedProcess, KillReason),
     /// All processes in this scope have ended.
     AllEnded(EndScope),
 }

@@ -1,12 +1,13 @@
 //! Lets the wrapper work with the job's parent process. The parent is normally the guard. With
 //! `--no-guard`, or after the guard has died, it is the wrapper itself.
 
+use super::end::NamedProcess;
 use super::guard::Guard;
 use super::message::{ChannelToParent, GuardOrder};
 use super::process::Process;
 use super::shutdown::Shutdown;
 use super::sys;
-use super::tree::{NonJobChildren, ProcessTree, SparedProcesses};
+use super::tree::{NonJobChildren, ProcessTree};
 use nix::unistd::getpid;
 
 pub(super) enum JobParent {
@@ -26,6 +27,13 @@ impl JobParent {
         match self {
             Self::Guard(guard) => Some(&guard.channel),
             Self::Wrapper { job, .. } => job.as_ref(),
+        }
+    }
+
+    pub(super) fn pid(&self) -> i32 {
+        match self {
+            Self::Guard(guard) => guard.pid,
+            Self::Wrapper { .. } => getpid().as_raw(),
         }
     }
 
@@ -66,13 +74,19 @@ impl JobParent {
 
     /// Kills the job's processes because the guard is late. Kills the guard too if `guard_hangs`,
     /// or if only the leader is left. Killing the guard earlier would reparent its children to us,
-    /// where they could be confused with unrelated orphans.
-    pub(super) fn kill_job_for_late_guard(&self, leader: i32, guard_hangs: bool) {
-        let Self::Guard(guard) = self else { return };
+    /// where they could be confused with unrelated orphans. Returns a killed process.
+    pub(super) fn kill_job_for_late_guard(
+        &self,
+        leader: i32,
+        guard_hangs: bool,
+    ) -> Option<NamedProcess> {
+        let Self::Guard(guard) = self else { return None };
         let tree = self.scan_process_tree(leader);
-        tree.send_signal(libc::SIGKILL, None, SparedProcesses::None);
+        let victim = tree.first_victim();
+        tree.kill();
         if guard_hangs || tree.count_living_except(leader) == 0 {
             sys::send_signal(guard.pid, libc::SIGKILL);
         }
+        victim
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! `/proc/PID/task/PID/children` would be cheaper but is missing from many kernels.
 
+use super::end::ProcessName;
 use crate::clock::BootTime;
 use std::fs::{self, File};
 use std::io::Read;
@@ -23,15 +24,17 @@ pub(super) struct Process {
     pub(super) pid: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
+    pub(super) session: i32,
+    pub(super) name: ProcessName,
     /// All threads of the process have exited, and its children have been reparented.
     pub(super) is_dead: bool,
+    /// The process is dead, and has exited with 0 or belongs to another user.
+    pub(super) has_succeeded: bool,
     pub(super) is_stopped: bool,
     /// When the process was forked, in clock ticks since the boot.
     pub(super) start_ticks: u64,
     /// The process is inside execve(2), where its environment is unreadable for about 100 µs.
-    is_executing: bool,
-    /// The process has the name of a run's guard.
-    pub(super) is_guard: bool,
+    pub(super) is_executing: bool,
 }
 
 impl Process {
@@ -46,6 +49,11 @@ impl Process {
 
     pub(super) fn is_stopped(pid: i32) -> bool {
         Self::read(pid).is_some_and(|process| process.is_stopped)
+    }
+
+    /// Whether the process has the name of a run's guard.
+    pub(super) fn is_guard(&self) -> bool {
+        self.name.as_bytes() == GUARD_PROCESS_NAME.to_bytes()
     }
 }
 
@@ -67,14 +75,18 @@ pub(super) const GUARD_PROCESS_NAME: &std::ffi::CStr = c"redlock-guard";
 /// limit is needed because on a busy machine a scan that normally takes 5 ms has taken 190 ms.
 pub(super) fn list_processes_before_deadline(limit: BootTime) -> Option<Vec<Process>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok) {
-        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        found.extend(pid.and_then(Process::read));
+    for pid in pids() {
+        found.extend(Process::read(pid));
         if BootTime::now() >= limit {
             return None;
         }
     }
     Some(found)
+}
+
+pub(super) fn pids() -> impl Iterator<Item = i32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten();
+    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
 }
 
 /// The nearest ancestor of this process that is among `pids`, and whose command line has `word` in
@@ -97,28 +109,34 @@ pub fn nearest_ancestor_among(pids: &[u32], word: &[u8]) -> Option<u32> {
 
 /// Parses `/proc/PID/stat`. The process name in it may contain spaces and parentheses.
 fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
+    let start = stat.iter().position(|byte| *byte == b'(')? + 1;
     let end = stat.iter().rposition(|byte| *byte == b')')?;
     let text = std::str::from_utf8(&stat[end + 1..]).ok()?;
     let mut fields = text.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
     let group = fields.next()?.parse().ok()?;
+    let session = fields.next()?.parse().ok()?;
     // Field 20 is the number of threads. A process whose first thread has ended is shown as a
     // zombie while the other threads go on.
-    let threads: u32 = fields.nth(20 - 6)?.parse().ok()?;
+    let threads: u32 = fields.nth(20 - 7)?.parse().ok()?;
     let start_ticks = fields.nth(22 - 21).and_then(|ticks| ticks.parse().ok()).unwrap_or_default();
     let ended = matches!(state, "Z" | "X");
+    // Field 51 is the address where the environment ends. execve(2) sets it last, so 0 means that
+    // an exec is in progress. Zombies also show 0, so they are excluded. Field 52 is their status.
+    let is_executing = fields.nth(51 - 23) == Some("0") && !ended;
+    let is_dead = ended && threads <= 1;
     Some(Process {
         pid,
         parent,
         group,
-        is_dead: ended && threads <= 1,
+        session,
+        name: ProcessName::new(stat.get(start..end)?),
+        is_dead,
+        has_succeeded: is_dead && fields.next() == Some("0"),
         is_stopped: state == "T",
         start_ticks,
-        // Field 51 is the address where the environment ends. execve(2) sets it last, so 0 means
-        // that an exec is in progress. Zombies also show 0, so they are excluded.
-        is_executing: !ended && fields.nth(51 - 23) == Some("0"),
-        is_guard: stat[..end].ends_with(GUARD_PROCESS_NAME.to_bytes()),
+        is_executing,
     })
 }
 
@@ -147,16 +165,53 @@ pub(super) fn has_environment_entry(pid: i32, entry: &[u8]) -> bool {
 
 /// Whether the process has a handler for `signal`.
 pub(super) fn has_signal_handler(pid: i32, signal: i32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    mask & 1 << (signal - 1) != 0
+    let [handled] = signal_masks(pid, ["SigCgt:"]);
+    handled & 1 << (signal - 1) != 0
+}
+
+/// Whether the process has been sent a signal that is going to kill it, but has not run since.
+pub(super) fn is_dying(pid: i32) -> bool {
+    let [pending, blocked, handled] = signal_masks(pid, ["ShdPnd:", "SigBlk:", "SigCgt:"]);
+    [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGKILL, libc::SIGTERM]
+        .iter()
+        .any(|signal| pending & !blocked & !handled & 1 << (signal - 1) != 0)
+}
+
+/// Whether the process has been sent `signal`, but keeps it blocked.
+pub(super) fn holds_back(pid: i32, signal: i32) -> bool {
+    let [pending, blocked] = signal_masks(pid, ["ShdPnd:", "SigBlk:"]);
+    pending & blocked & 1 << (signal - 1) != 0
+}
+
+/// Reads sets of signals from `/proc/PID/status`. They are empty if there is no such process.
+fn signal_masks<const N: usize>(pid: i32, fields: [&str; N]) -> [u64; N] {
+    let status = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    fields.map(|field| {
+        let mask = status.lines().find_map(|line| line.strip_prefix(field));
+        mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Process, has_environment_entry, list_processes, parse_stat};
     use std::process::{Command, Stdio};
+
+    impl Process {
+        /// A living process for table tests.
+        pub(in crate::child) fn for_test(
+            name: &str,
+            pid: i32,
+            parent: i32,
+            group: i32,
+            session: i32,
+        ) -> Self {
+            let stat =
+                format!("{pid} ({name}) S {parent} {group} {session} 0 0 0 0 0 0 0 0 0 0 0 0 0 1");
+            parse_stat(pid, stat.as_bytes()).unwrap()
+        }
+    }
 
     #[test]
     fn a_zombie_whose_other_threads_go_on_is_alive() {
@@ -165,15 +220,16 @@ mod tests {
         };
         assert!(!parse_stat(7, stat(2).as_bytes()).unwrap().is_dead);
         let one = parse_stat(7, stat(1).as_bytes()).unwrap();
-        assert!(one.is_dead && one.is_guard);
+        assert!(one.is_dead && one.is_guard());
     }
 
     #[test]
     fn names_with_parentheses_and_spaces_are_parsed() {
         let process =
             parse_stat(7, b"7 (a) b) (c) T 5 6 1 0 -1 4194308 0 0 0 0 0 0 0 0 20 0 1 0").unwrap();
-        assert_eq!((process.parent, process.group), (5, 6));
-        assert!(process.is_stopped && !process.is_dead && !process.is_guard);
+        assert_eq!((process.parent, process.group, process.session), (5, 6, 1));
+        assert_eq!(process.name.as_bytes(), b"a) b) (c");
+        assert!(process.is_stopped && !process.is_dead && !process.is_guard());
     }
 
     /// A process that does nothing but execute itself again.

@@ -8,6 +8,7 @@
 //! The process belongs to the job if its parent is the job's parent, or a live process of the job
 //! for which we hold a pidfd.
 
+use super::end::{JobStatus, NamedProcess};
 use super::process::{self, Process};
 use super::sys::{self, PidFd};
 use crate::clock::BootTime;
@@ -17,33 +18,48 @@ use std::time::Duration;
 
 /// How long before the job's KILL deadline `/proc` is scanned for the job's processes. On a busy
 /// machine the scan has taken 60 ms.
-const SCAN_TIME_BEFORE_KILL: Duration = Duration::from_millis(250);
+pub(super) const SCAN_TIME_BEFORE_KILL: Duration = Duration::from_millis(250);
 
-struct TreeMember {
-    process: Process,
+/// The descriptors that pidfds leave free for scans and for connections to Redis.
+const RESERVED_DESCRIPTORS: usize = 64;
+
+pub(super) struct TreeMember {
+    pub(super) process: Process,
     /// The pidfd through which the process is signalled. It is `None` if the system has no pidfds,
     /// or no more descriptors. The process can then be signalled only if it is our direct child.
     pidfd: Option<PidFd>,
+}
+
+impl TreeMember {
+    pub(super) fn send_signal(&self, signal: i32) {
+        match &self.pidfd {
+            Some(pidfd) => pidfd.send_signal(signal),
+            None if sys::is_unreaped_child(self.process.pid) => {
+                sys::send_signal(self.process.pid, signal);
+            }
+            None => {}
+        }
+    }
+
+    /// Names the process for the report of a KILL, unless it is a guard or is known to have died.
+    pub(super) fn as_victim(&self) -> Option<NamedProcess> {
+        let Process { pid, name, is_dead, .. } = self.process;
+        let is_alive = !is_dead && self.pidfd.as_ref().is_none_or(PidFd::is_alive);
+        (is_alive && !self.process.is_guard()).then_some(NamedProcess { pid, name })
+    }
 }
 
 /// All processes of the job.
 #[derive(Default)]
 pub(super) struct ProcessTree {
     parent: i32,
+    /// Parents come before their children.
     members: Vec<TreeMember>,
-    /// A zombie was reaped. Its children may have been reparented to `parent` since the scan.
-    has_reaped_zombie: bool,
-}
-
-/// Which processes of the job get no signal.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum SparedProcesses {
-    None,
-    /// The guards of runs inside the job, which have a lock to release when their own job is dead.
-    Guards,
-    /// The guards of nested runs, and the processes to which the wrappers of those runs forward a
-    /// signal. A second signal could abort their clean-up.
-    NestedJobs,
+    /// The orphans that the scan has found dead, and has reaped.
+    reaped: Vec<(Process, JobStatus)>,
+    processes_on_host: usize,
+    /// How many more members may get a pidfd.
+    pidfds_left: usize,
 }
 
 impl ProcessTree {
@@ -61,18 +77,21 @@ impl ProcessTree {
         leader: i32,
         other_children: &NonJobChildren,
     ) -> Option<Self> {
+        let all = process::list_processes_before_deadline(limit)?;
+        // Two trees exist while a new one replaces the old one.
+        let pidfds_left = sys::raise_descriptor_limit().saturating_sub(RESERVED_DESCRIPTORS) / 2;
+        let mut tree =
+            Self { parent, processes_on_host: all.len(), pidfds_left, ..Self::default() };
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
-        for process in process::list_processes_before_deadline(limit)? {
+        for process in all {
             children.entry(process.parent).or_default().push(process);
         }
-        let mut tree = Self { parent, members: Vec::new(), has_reaped_zombie: false };
         for child in children.get(&parent).into_iter().flatten() {
             if !other_children.belongs_to_job(child, leader) {
                 continue;
             }
             if child.is_dead && child.pid != leader {
-                sys::reap_zombie(child.pid);
-                tree.has_reaped_zombie = true;
+                tree.reaped.extend(sys::reap_zombie(child.pid).map(|status| (*child, status)));
             } else {
                 tree.add_member(*child, None);
             }
@@ -88,11 +107,18 @@ impl ProcessTree {
         Some(tree)
     }
 
+    /// A tree with only this unreaped child, for when there is no time for a scan.
+    pub(super) fn of_child(pid: i32) -> Self {
+        let member = Process::read(pid).map(|process| TreeMember { process, pidfd: None });
+        Self { members: member.into_iter().collect(), ..Self::default() }
+    }
+
     /// Opens a pidfd for the process `found`, and adds the process to the tree. The process is read
     /// again and skipped unless its parent still belongs to the job, because its pid may have been
     /// reused since the scan.
     fn add_member(&mut self, found: Process, parent: Option<usize>) {
-        let pidfd = PidFd::new(found.pid);
+        let pidfd = if self.pidfds_left > 0 { PidFd::new(found.pid) } else { None };
+        self.pidfds_left = self.pidfds_left.saturating_sub(1);
         let Some(process) = Process::read(found.pid) else { return };
         let has_parent = parent.is_some_and(|parent| {
             let parent = &self.members[parent];
@@ -106,66 +132,59 @@ impl ProcessTree {
         }
     }
 
-    /// Whether the job may still have a process other than `leader`. A zombie that was reaped
-    /// during the scan also gives true, because the scan may have missed its children.
-    pub(super) fn may_have_processes_besides(&self, leader: i32) -> bool {
-        self.has_reaped_zombie || self.count_living_except(leader) > 0
+    pub(super) fn members(&self) -> &[TreeMember] {
+        &self.members
+    }
+
+    pub(super) fn reaped(&self) -> &[(Process, JobStatus)] {
+        &self.reaped
+    }
+
+    pub(super) const fn processes_on_host(&self) -> usize {
+        self.processes_on_host
+    }
+
+    /// The orphans that have died just before or during the scan, which may therefore have missed
+    /// their children.
+    pub(super) fn lost_orphans(&self, leader: i32) -> impl Iterator<Item = &Process> {
+        let processes = self.members.iter().map(|member| &member.process);
+        let dead =
+            processes.filter(move |it| it.is_dead && it.parent == self.parent && it.pid != leader);
+        dead.chain(self.reaped.iter().map(|(orphan, _)| orphan))
+    }
+
+    /// Reaps the members that are dead children of this process, and removes them from the tree.
+    pub(super) fn reap_children_except(&mut self, leader: i32) -> Vec<(Process, JobStatus)> {
+        let mut reaped = Vec::new();
+        self.members.retain(|TreeMember { process, .. }| {
+            let is_orphan = process.parent == self.parent && process.pid != leader;
+            let status = if is_orphan { sys::reap_zombie(process.pid) } else { None };
+            reaped.extend(status.map(|status| (*process, status)));
+            status.is_none()
+        });
+        reaped
+    }
+
+    pub(super) fn living(&self) -> impl Iterator<Item = i32> {
+        self.members.iter().filter(|it| !it.process.is_dead).map(|member| member.process.pid)
     }
 
     pub(super) fn count_living_except(&self, leader: i32) -> usize {
-        self.members
-            .iter()
-            .filter(|member| !member.process.is_dead && member.process.pid != leader)
-            .count()
+        self.living().filter(|pid| *pid != leader).count()
     }
 
-    /// Sends `signal` to all processes, except those that `spare` names and the members of
-    /// `except_group`, which has already got the signal.
-    pub(super) fn send_signal(
-        &self,
-        signal: i32,
-        except_group: Option<i32>,
-        spare: SparedProcesses,
-    ) {
-        let leaders = if spare == SparedProcesses::NestedJobs {
-            self.leader_pids_of_nested_jobs()
-        } else {
-            Vec::new()
-        };
-        for TreeMember { process, pidfd } in &self.members {
-            let is_passed_on = leaders.contains(&process.pid) || leaders.contains(&process.group);
-            if Some(process.group) == except_group
-                || spare != SparedProcesses::None && process.is_guard
-                || is_passed_on
-            {
-                continue;
-            }
-            match pidfd {
-                Some(pidfd) => pidfd.send_signal(signal),
-                None if process.parent == std::process::id().cast_signed() && !process.is_dead => {
-                    sys::send_signal(process.pid, signal);
-                }
-                None => {}
-            }
-        }
+    /// The first process that a KILL would hit now.
+    pub(super) fn first_victim(&self) -> Option<NamedProcess> {
+        self.members.iter().find_map(TreeMember::as_victim)
     }
 
-    /// Returns the living leaders of the jobs of nested runs. Each leader is its guard's oldest
-    /// child; the guard's other children are orphans.
-    fn leader_pids_of_nested_jobs(&self) -> Vec<i32> {
-        let all = || self.members.iter().map(|member| &member.process);
-        let leader = |guard: &Process| {
-            all()
-                .filter(|child| child.parent == guard.pid)
-                .min_by_key(|child| (child.start_ticks, child.pid))
-        };
-        let leaders = all().filter(|process| process.is_guard).filter_map(leader);
-        leaders.filter(|leader| !leader.is_dead).map(|leader| leader.pid).collect()
+    pub(super) fn kill(&self) {
+        self.members.iter().for_each(|member| member.send_signal(libc::SIGKILL));
     }
 }
 
-/// The job's processes, scanned shortly before they have to be killed. Later scans find any that
-/// were forked since.
+/// The job's processes, which the wrapper scans shortly before they have to be killed, in case the
+/// guard is late. Later scans find any that were forked since.
 #[derive(Default)]
 pub(super) struct TreeSnapshot {
     deadline: Option<BootTime>,
@@ -193,11 +212,8 @@ impl TreeSnapshot {
         deadline
     }
 
-    /// Sends KILL to the processes in the snapshot.
-    pub(super) fn kill(&mut self, spare: SparedProcesses) {
-        if let Some(tree) = self.tree.take() {
-            tree.send_signal(libc::SIGKILL, None, spare);
-        }
+    pub(super) fn take(&mut self) -> ProcessTree {
+        self.tree.take().unwrap_or_default()
     }
 }
 

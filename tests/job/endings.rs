@@ -156,20 +156,6 @@ fn leftovers_keep_running_if_the_job_survives_hup_and_exits_normally() {
     }
 }
 
-/// A process with its own session is a daemon, and is left alone.
-#[test]
-fn a_process_in_its_own_session_survives_when_the_job_is_terminated() {
-    let server = Server::start();
-    let dir = JobDir::new();
-    let script = "(setsid tail -f /dev/null &) ; echo ready; exec sleep 600";
-    let mut run = start_job(&server, &dir, &["--kill-after", "60s"], script);
-    let daemon = dir.one("tail");
-    run.signal(SIGTERM);
-    run.finish().any_output().within(Duration::from_secs(10)).expect_signal(SIGTERM);
-    assert!(!daemon.is_dead());
-    assert!(!server.redis.exists(KEY));
-}
-
 #[test]
 fn leftovers_are_reported_only_with_verbose() {
     let server = Server::start();
@@ -323,19 +309,18 @@ fn a_frozen_job_keeps_its_lock_after_term_until_it_thaws_and_exits() {
 fn unkillable_leftovers_are_reported_and_the_lock_is_not_released() {
     let server = Server::start();
     let dir = JobDir::new();
-    // With such a long lease, --kill-after is the only timer that can fire.
-    let options = ["--ttl", "30m", "--kill-after", "200ms"];
+    let options = ["--ttl", "3s", "--kill-after", "200ms"];
     let mut run = start_job(&server, &dir, &options, CHILD_IGNORES_TERM);
     let leftover = dir.one("tail");
     let Some(freezer) = freeze(&leftover) else { return };
-    let deletions = server.redis.calls("del");
     run.signal(SIGTERM);
-    run.wait_for_stderr("is still running after SIGKILL");
-    assert_eq!(server.redis.calls("del"), deletions, "released while a leftover is alive");
+    run.wait_for_stderr("after SIGKILL; lock 'job' is kept until its last process has ended");
+    // Longer than one lease, to prove that the lock is renewed.
+    stays("the lock is kept", Duration::from_secs(4), || server.redis.exists(KEY));
     freezer.thaw();
-    wait_until("the pending KILL takes effect", SOON, || leftover.is_dead());
-    let outcome = run.finish();
-    outcome.check(outcome.code() != Some(0), "a failure status");
+    assert_held_until_dead(&server, &[leftover]);
+    run.finish().stderr_contains("(sudo)").any_output().expect_signal(SIGTERM);
+    assert!(!server.redis.exists(KEY));
 }
 
 /// timeout(1) creates a process group, which the forwarded signal does not reach.

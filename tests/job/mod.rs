@@ -2,8 +2,14 @@
 
 /// What the job is sent, and what others see of its descriptors, beside a bare command.
 mod as_if_bare;
+/// A program that cleans up behind a shell.
+mod clean_up;
+/// Commands that only ask a service to do the work.
+mod clients;
 /// Runs as the first process of a container.
 mod containers;
+/// Which processes in other sessions survive when the job is asked to end.
+mod daemons;
 /// The order in which the job, the lease and the run end.
 mod endings;
 /// The exit statuses of the job and of redlock-run.

@@ -145,8 +145,10 @@ fn a_job_that_cannot_be_signalled_is_reported_as_another_users() {
     fs::copy("/usr/bin/setpriv", &sudo).expect("a copy");
     chmod(&sudo, 0o4755);
     let program = crate::support::scratch::program();
-    let line =
-        format!("exec {program} --ttl 2s --key {KEY} -- ./sudo --reuid=0 --clear-groups sleep 600");
+    // The shell may be signalled, but its child may not.
+    let line = format!(
+        "exec {program} --ttl 2s --key {KEY} -c './sudo --reuid=0 --clear-groups sleep 600; :'"
+    );
     let args = ["--reuid=65534", "--clear-groups", "sh", "-c", &line];
     let mut run =
         Run::of("setpriv", args).env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();

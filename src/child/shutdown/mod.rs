@@ -1,69 +1,54 @@
-//! Ends a job: finds out which of its processes live, and which of them must get TERM or KILL now.
+//! Ends a job: finds its processes, and sends each of them the signal that is due.
 //!
 //! The job's parent does this: the guard, or the wrapper (`--no-guard`, or when the guard died).
-//! [`Shutdown::reap_and_send_due_signals`] makes all decisions from the shared state and the clock;
-//! it never waits.
+//! [`Shutdown::reap_and_send_due_signals`] works from the shared state and the clock, and never
+//! waits. Begin with `rules`, for which the other files only collect the facts.
 //!
-//! | [`TerminationTrigger`] | TERM to every process | KILL |
-//! |---|---|---|
-//! | the lease runs out | its grace before the deadline | at the deadline |
-//! | the lock is lost, the wrapper has died | at once | after that grace |
-//! | the time limit, `stop --force` | then | after `--kill-after` |
-//!
-//! If several apply, TERM is sent once and the first KILL wins. Otherwise the leader's end decides:
-//! see `leftovers`.
-//!
-//! With `--signal-main`, only the leader gets that TERM. The others get theirs after the leader has
-//! ended: at once if a signal killed it, and otherwise halfway to their KILL. The times of KILL do
-//! not change.
+//! | file | answers |
+//! |---|---|
+//! | `rules` | which processes must end, and when each gets the signal and KILL |
+//! | `triggers` | whether the whole job must end, because of its lease, its time limit or `stop --force` |
+//! | `positions` | whether a process is a worker, a daemon or a part of a nested run |
+//! | `leftovers` | what the leader's end means for its process group |
+//! | `ledger` | which processes have had the signal |
+//! | `pace` | when to scan `/proc` again |
+//! | `facts`, `apply` | collect those answers for one scan, and send the signals |
 
-mod clear_up;
+mod apply;
+mod facts;
+mod ledger;
+mod leftovers;
+mod pace;
+mod positions;
+mod rules;
+mod triggers;
 
-use super::end::{JobStatus, TerminationTrigger};
-use super::launch::JobPlan;
-use super::leftovers::{RestOfGroupAction, action_for_rest_of_group};
+use super::end::{JobStatus, KillReason};
+use super::launch::{JobGroup, JobPlan};
 use super::message::Report;
-use super::shared_state::{Cutoff, EndScope};
+use super::process::Process;
+use super::shared_state::EndScope;
 use super::sys;
-use super::tree::{NonJobChildren, ProcessTree, SparedProcesses, TreeSnapshot};
+use super::tree::{NonJobChildren, ProcessTree};
 use crate::clock::BootTime;
+use ledger::SignalLedger;
+use leftovers::LeaderEnd;
 use nix::unistd::getpid;
+use pace::ScanPace;
+use rules::Signalled;
+use std::collections::BTreeSet;
 use std::time::Duration;
+use triggers::Triggers;
 
-/// The initial delay between rounds of KILL. Each round catches the processes that were forked
-/// since the last round.
-const INITIAL_KILL_RETRY_DELAY: Duration = Duration::from_millis(2);
+/// How long the death of the wrapper may take to show, after it has made the terminal send HUP.
+const WRAPPER_DEATH_DELAY: Duration = Duration::from_secs(1);
 
-/// The maximum delay between rounds of KILL.
-const MAX_KILL_RETRY_DELAY: Duration = Duration::from_millis(20);
-
-/// The interval at which KILL is repeated for a job that keeps surviving it while the lock is still
-/// held. The quicker rounds of KILL end once the job has survived for this long after the grace
-/// period of nested guards.
-const SURVIVOR_KILL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The first interval between checks for processes that remain after the leader has ended.
-const INITIAL_LEFTOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// The longest interval between checks for processes that remain after the leader has ended.
-const MAX_LEFTOVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// How long the guards of nested runs are spared from KILL, so that they can release their own
-/// locks. This applies only while our own lease lasts.
-const NESTED_GUARD_GRACE_PERIOD: Duration = Duration::from_secs(2);
-
-/// When and how the leader has ended.
+/// When the job was first sent KILL, and the reason that was last reported for it.
 #[derive(Clone, Copy)]
-struct LeaderEnd {
-    at: BootTime,
-    status: JobStatus,
-}
-
-/// When the whole job was first sent KILL, and the reason that was last reported for it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct SentKillState {
+struct SentKill {
     first_sent_at: BootTime,
-    last_reported_trigger: TerminationTrigger,
+    reason: KillReason,
+    has_named_victim: bool,
 }
 
 pub(super) struct Shutdown {
@@ -73,23 +58,18 @@ pub(super) struct Shutdown {
     other_children: NonJobChildren,
     leader_end: Option<LeaderEnd>,
     ended_scope: Option<EndScope>,
-    /// The job has been told to end because of its lease.
-    lease_term_sent: bool,
-    /// When and why the job was told to end while it still had its lock.
-    cutoff: Option<Cutoff>,
-    kill_record: Option<SentKillState>,
-    leftovers_killed: bool,
-    /// The processes besides the leader have been sent TERM by us.
-    rest_was_signalled: bool,
-    /// The processes (pid) and groups (negative id) that [`Self::terminate_other_groups`] has
-    /// signalled.
-    signalled_targets: Vec<i32>,
-    /// Whether the wrapper or the guard has died. The job is then ended when its lease ends, even
-    /// with `--on-lost warn`.
-    is_abandoned: bool,
-    poll_interval: Duration,
-    kill_delay: Duration,
-    snapshot: TreeSnapshot,
+    triggers: Triggers,
+    /// The job's processes, as the last scan has found them.
+    tree: ProcessTree,
+    ledger: SignalLedger,
+    /// Whether the leader's process group as a whole has had the termination signal.
+    group_signalled: Signalled,
+    /// The work sessions that were noted here, in addition to those of the wrapper.
+    work_sessions: BTreeSet<i32>,
+    /// The processes that have had the termination signal because they held back a HUP.
+    signalled_after_hang_up: Vec<i32>,
+    sent_kill: Option<SentKill>,
+    pace: ScanPace,
 }
 
 impl Shutdown {
@@ -100,39 +80,39 @@ impl Shutdown {
             other_children,
             leader_end: None,
             ended_scope: None,
-            lease_term_sent: false,
-            cutoff: None,
-            kill_record: None,
-            leftovers_killed: false,
-            rest_was_signalled: false,
-            signalled_targets: Vec::new(),
-            is_abandoned: false,
-            poll_interval: INITIAL_LEFTOVER_POLL_INTERVAL,
-            kill_delay: INITIAL_KILL_RETRY_DELAY,
-            snapshot: TreeSnapshot::default(),
+            triggers: Triggers::new(plan),
+            tree: ProcessTree::default(),
+            ledger: SignalLedger::default(),
+            group_signalled: Signalled::No,
+            work_sessions: BTreeSet::new(),
+            signalled_after_hang_up: Vec::new(),
+            sent_kill: None,
+            pace: ScanPace::new(),
         }
     }
 
-    /// Called when the wrapper has died. Ends the job if it is still running, since the lease is no
-    /// longer renewed and the guard will release the lock.
+    /// Called when the wrapper has died. Ends the job unless it has finished by itself, since the
+    /// lease is no longer renewed and the guard will release the lock.
     pub(super) fn handle_wrapper_death(&mut self, send_report: &mut dyn FnMut(Report)) {
         self.check_leader_and_reap(send_report);
-        // If the leader was killed along with the wrapper (`kill -9 %1`), the rest of the job must
-        // end too.
-        let by_itself =
-            matches!(self.leader_end, Some(LeaderEnd { status: JobStatus::Exited(_), .. }));
+        let now = BootTime::now();
+        // The leader may have been killed along with the wrapper (`kill -9 %1`). On a terminal it
+        // may also have exited in its trap for HUP, if the wrapper's death has ended the session.
+        let by_itself = self.leader_end.is_some_and(|end| {
+            matches!(end.status, JobStatus::Exited(_))
+                && (self.plan.group == JobGroup::Own || now >= end.at + WRAPPER_DEATH_DELAY)
+        });
         if !by_itself || self.plan.shared.scope_that_must_end() != EndScope::Leader {
-            self.plan.shared.require_job_dead_by(BootTime::now() + self.plan.policy.grace);
+            self.plan.shared.require_job_dead_by(now + self.plan.policy.grace);
         }
-        self.is_abandoned = true;
+        self.triggers.note_wrapper_death();
     }
 
     /// Called when the guard has died, which kills the leader. Makes the next step kill the rest of
     /// the job.
     pub(super) fn handle_guard_death(&mut self) {
-        self.plan.shared.require_job_dead_by(BootTime::now());
-        self.lease_term_sent = true;
-        self.is_abandoned = true;
+        self.triggers.note_guard_death();
+        self.ledger.raise_all(Signalled::Yes);
     }
 
     /// Whether all processes that must end have ended. Checks only the leader;
@@ -148,17 +128,6 @@ impl Shutdown {
         self.all_ended()
     }
 
-    fn all_ended(&self) -> bool {
-        self.ended_scope >= Some(self.plan.shared.scope_that_must_end())
-    }
-
-    fn report_scope_ended(&mut self, what: EndScope, send_report: &mut dyn FnMut(Report)) {
-        if self.ended_scope < Some(what) {
-            self.ended_scope = Some(what);
-            send_report(Report::AllEnded(what));
-        }
-    }
-
     /// Reaps processes and sends any signals that are due. Returns when to call it again.
     pub(super) fn reap_and_send_due_signals(
         &mut self,
@@ -167,184 +136,93 @@ impl Shutdown {
         if self.check_whether_job_is_over(send_report) {
             return BootTime::NEVER;
         }
-        let next = self.enforce_deadlines(send_report);
-        let again = self.end_remaining_processes(send_report);
-        if self.all_ended() { BootTime::NEVER } else { next.min(again) }
-    }
-
-    /// Sends TERM to the whole job when its lease runs out, at its time limit, or after
-    /// `stop --force`, and later sends KILL. Returns the time of the next call.
-    fn enforce_deadlines(&mut self, send_report: &mut dyn FnMut(Report)) -> BootTime {
         let now = BootTime::now();
-        let deadline = self.lease_deadline();
-        let next = self
-            .terminate_if_lease_ends(now, deadline, send_report)
-            .min(self.terminate_if_timed_out_or_forced(now, send_report));
-        if now >= deadline {
-            return self.kill_tree(TerminationTrigger::Lease, send_report);
+        let had_fired = self.triggers.have_fired();
+        let next_trigger = self.triggers.fire_if_due(now, send_report);
+        if !had_fired && self.triggers.have_fired() {
+            self.terminate_whole_job(now, send_report);
         }
-        let due = deadline.min(self.kill_time_after_cutoff());
-        match self.cutoff {
-            Some(Cutoff { trigger, .. }) if now >= due => {
-                self.kill_tree(trigger, send_report).min(next).min(deadline)
-            }
-            _ if due == BootTime::NEVER => next,
-            _ => self
-                .snapshot
-                .scan_if_due(due, getpid().as_raw(), self.leader, &self.other_children)
-                .min(next),
+        let kill_reason = self.triggers.kill_reason(now);
+        if kill_reason.is_some() && kill_reason != self.sent_kill.map(|kill| kill.reason) {
+            // Kill the known processes first, so that they cannot fork during the next scan.
+            self.apply_rules(send_report);
+            self.pace.scan_at(now);
+        }
+        self.reap_known_orphans(now);
+        let deadline = self.triggers.deadline();
+        let limit = if kill_reason.is_some() { BootTime::NEVER } else { deadline };
+        if self.pace.is_scan_due(now, deadline) && self.scan(now, limit) {
+            self.apply_rules_and_wait(send_report);
+        }
+        if self.all_ended() {
+            return BootTime::NEVER;
+        }
+        next_trigger.min(self.pace.next_look(now, deadline))
+    }
+
+    /// Sends the termination signal because a trigger has fired, and CONT so that stopped processes
+    /// can act on it. If the scan lasts until KILL is due, only the leader and its group get them.
+    fn terminate_whole_job(&mut self, now: BootTime, send_report: &mut dyn FnMut(Report)) {
+        // Every process gets this signal, even if it has survived one from a plain `stop`.
+        self.ledger = SignalLedger::default();
+        if !self.scan(now, self.triggers.deadline()) {
+            self.tree = ProcessTree::of_child(self.leader);
+        }
+        self.apply_rules(send_report);
+        if !self.plan.policy.signal_main {
+            self.ledger.raise_all(Signalled::Yes);
+        }
+        let group = self.own_group();
+        if let Some(group) = group {
+            sys::send_signal(-group, libc::SIGCONT);
+        }
+        for member in self.tree.members().iter().filter(|it| Some(it.process.group) != group) {
+            member.send_signal(libc::SIGCONT);
+        }
+        if self.leader_end.is_some() {
+            self.pace.scan_at(now);
         }
     }
 
-    /// Sends TERM when the lease runs out or is lost. Returns when to call it again.
-    fn terminate_if_lease_ends(
-        &mut self,
-        now: BootTime,
-        deadline: BootTime,
-        send_report: &mut dyn FnMut(Report),
-    ) -> BootTime {
-        if self.lease_term_sent || deadline == BootTime::NEVER {
-            return BootTime::NEVER;
-        }
-        let term_at = self.plan.shared.term_at();
-        if now < term_at.min(deadline) && !self.plan.shared.is_losing_lock() {
-            return term_at;
-        }
-        self.lease_term_sent = true;
-        send_report(Report::TermSent(TerminationTrigger::Lease));
-        // Once the job has been sent TERM it must end, even if a renewal in flight succeeds.
-        self.plan.shared.require_job_dead_by(deadline);
-        // Skip TERM if the time limit or `stop --force` has already sent one, because a second TERM
-        // could abort the job's clean-up.
-        if self.cutoff.is_none() {
-            self.send_termination_signal();
-        }
-        BootTime::NEVER
-    }
-
-    /// Sends TERM at the time limit, or after `stop --force`. Returns when to call it again.
-    fn terminate_if_timed_out_or_forced(
-        &mut self,
-        now: BootTime,
-        send_report: &mut dyn FnMut(Report),
-    ) -> BootTime {
-        if self.cutoff.is_some() {
-            return BootTime::NEVER;
-        }
-        let Some(Cutoff { at, trigger }) = self.plan.shared.cutoff() else {
-            // The job stores its time limit when it starts, and it has not started yet. So the
-            // limit cannot be reached before its full length has passed from now.
-            return self.plan.policy.time_limit.map_or(BootTime::NEVER, |limit| now + limit);
+    /// Replaces [`Self::tree`]. Returns false, and keeps the old one, if that lasts until `limit`.
+    fn scan(&mut self, now: BootTime, limit: BootTime) -> bool {
+        let found =
+            ProcessTree::find_before(limit, getpid().as_raw(), self.leader, &self.other_children);
+        let Some(tree) = found else {
+            self.pace.scan_at(now);
+            return false;
         };
-        if now < at {
-            return at;
+        for &(orphan, status) in tree.reaped() {
+            self.note_end_of_orphan(&orphan, status);
         }
-        // The time limit does not apply if the command's first process has already ended.
-        // `end_remaining_processes` then ends the processes that the command has left behind.
-        if trigger == TerminationTrigger::Force || self.leader_end.is_none() {
-            self.cutoff = Some(Cutoff { at, trigger });
-            self.plan.shared.require_end(EndScope::Tree);
-            send_report(Report::TermSent(trigger));
-            if !self.lease_term_sent {
-                self.send_termination_signal();
-            }
-        }
-        BootTime::NEVER
+        self.tree = tree;
+        self.pace.note_scan(now, self.triggers.deadline());
+        true
     }
 
-    /// Sends TERM, and CONT so that stopped processes can act on it. With `--signal-main`, a living
-    /// leader is the only one to get TERM.
-    fn send_termination_signal(&mut self) {
-        let signal = self.plan.policy.term_signal;
-        if self.plan.policy.leader_only && self.leader_end.is_none() {
-            self.plan.shared.set_leader_only_signal(signal);
-            sys::send_signal(self.leader, signal);
-            self.signal_all_processes(&[libc::SIGCONT]);
-        } else {
-            self.rest_was_signalled = true;
-            self.signal_all_processes(&[signal, libc::SIGCONT]);
+    /// Reaps the orphans of the last scan that have died. While the leader lives,
+    /// [`Self::check_leader_and_reap`] does that.
+    fn reap_known_orphans(&mut self, now: BootTime) {
+        if self.leader_end.is_none() {
+            return;
         }
-    }
-
-    /// Sends each of `signals` to the job's process group, and to the job's processes outside that
-    /// group. The latter are skipped if the scan for them lasts until KILL is due.
-    fn signal_all_processes(&self, signals: &[i32]) {
-        let group = self.has_own_group().then_some(self.leader);
-        let tree = self.scan_tree_until_kill_deadline();
-        for &signal in signals {
-            if let Some(group) = group {
-                sys::send_signal(-group, signal);
-            }
-            if let Some(tree) = &tree {
-                // The job of a nested run normally gets the signal from its own wrapper, so it is
-                // skipped here. Three signals go to it directly: KILL and STOP, which a wrapper
-                // cannot forward, and CONT, which the job may need even if its wrapper was not
-                // stopped.
-                let is_direct = matches!(signal, libc::SIGKILL | libc::SIGSTOP | libc::SIGCONT);
-                tree.send_signal(
-                    signal,
-                    group,
-                    if is_direct { SparedProcesses::Guards } else { SparedProcesses::NestedJobs },
-                );
+        for (orphan, status) in self.tree.reap_children_except(self.leader) {
+            self.note_end_of_orphan(&orphan, status);
+            if self.ledger.has_unsignalled_child(orphan.pid) {
+                self.pace.scan_at(now);
             }
         }
     }
 
-    /// Sends KILL to all processes of the job, and returns when to repeat that. The process group
-    /// and the processes from the earlier scan are killed first, so that they cannot fork during
-    /// the scan for the remaining processes.
-    fn kill_tree(
-        &mut self,
-        trigger: TerminationTrigger,
-        send_report: &mut dyn FnMut(Report),
-    ) -> BootTime {
-        let now = BootTime::now();
-        let killed_at = self.kill_record.map_or(now, |record| record.first_sent_at);
-        let record = SentKillState { first_sent_at: killed_at, last_reported_trigger: trigger };
-        if self.kill_record.replace(record) != Some(record) {
-            send_report(Report::KillSent(trigger));
+    fn note_end_of_orphan(&mut self, orphan: &Process, status: JobStatus) {
+        match status {
+            JobStatus::Exited(_) => self.ledger.note_exit(orphan.pid),
+            // As for a leader that is still dying: see `leaderless_sessions`.
+            JobStatus::Killed(_) if orphan.pid == orphan.session => {
+                self.work_sessions.insert(orphan.session);
+            }
+            JobStatus::Killed(_) => {}
         }
-        let spares_guards =
-            now < self.plan.shared.kill_at().min(killed_at + NESTED_GUARD_GRACE_PERIOD);
-        let spare = if spares_guards { SparedProcesses::Guards } else { SparedProcesses::None };
-        if self.has_own_group() {
-            sys::send_signal(-self.leader, libc::SIGKILL);
-        }
-        self.snapshot.kill(spare);
-        let tree = self.scan_process_tree();
-        tree.send_signal(libc::SIGKILL, None, spare);
-        if self.leader_end.is_some() && !tree.may_have_processes_besides(self.leader) {
-            self.report_scope_ended(EndScope::Tree, send_report);
-        }
-        self.kill_delay = (self.kill_delay * 2).min(MAX_KILL_RETRY_DELAY);
-        let survives = trigger != TerminationTrigger::Lease
-            && now >= killed_at + NESTED_GUARD_GRACE_PERIOD + SURVIVOR_KILL_INTERVAL;
-        let delay = if survives { SURVIVOR_KILL_INTERVAL } else { self.kill_delay };
-        BootTime::now() + delay
-    }
-
-    /// Returns when the job gets KILL. A scan of `/proc` must give up at that time, because on a
-    /// busy machine a scan can outlast the lease.
-    fn kill_deadline(&self) -> BootTime {
-        self.lease_deadline().min(self.kill_time_after_cutoff())
-    }
-
-    fn kill_time_after_cutoff(&self) -> BootTime {
-        self.cutoff.map_or(BootTime::NEVER, |cutoff| cutoff.at + self.plan.policy.kill_after)
-    }
-
-    fn lease_deadline(&self) -> BootTime {
-        let is_enforced = self.plan.policy.stops_on_loss || self.is_abandoned;
-        if is_enforced { self.plan.shared.job_kill_deadline() } else { BootTime::NEVER }
-    }
-
-    fn scan_tree_until_kill_deadline(&self) -> Option<ProcessTree> {
-        ProcessTree::find_before(
-            self.kill_deadline(),
-            getpid().as_raw(),
-            self.leader,
-            &self.other_children,
-        )
     }
 
     /// Scans `/proc` and returns all processes of the job.
@@ -363,27 +241,35 @@ impl Shutdown {
         let Some(status) = sys::peek_exit_status(self.leader) else {
             return sys::reap_zombies(&[self.leader]);
         };
-        self.leader_end = Some(LeaderEnd { at: BootTime::now(), status });
-        let rest = action_for_rest_of_group(
-            status,
-            self.plan.shared.leader_only_signal(),
-            self.plan.shared.scope_that_must_end(),
-        );
-        if rest != RestOfGroupAction::MayLive {
-            self.plan.shared.require_end(EndScope::Group);
+        let shared = self.plan.shared;
+        let was_asked = shared.scope_that_must_end() != EndScope::Leader;
+        let end = LeaderEnd { at: BootTime::now(), status, was_asked };
+        self.leader_end = Some(end);
+        shared.cancel_time_limit();
+        if end.ends_the_job() {
+            shared.require_end(EndScope::Group);
         }
-        // If `--signal-main` has kept the signal from the other processes, do not signal them here.
-        // `end_remaining_processes` does that, and also reaches those outside the group.
-        if let RestOfGroupAction::GetsSignal(signal) = rest
-            && !self.only_leader_was_signalled()
-        {
-            self.signal_rest_of_group(signal);
+        if matches!(status, JobStatus::Exited(_)) {
+            self.ledger.raise_all(Signalled::Perhaps);
         }
+        self.pace.scan_at(end.at);
         send_report(Report::Ended(status));
     }
 
-    fn has_own_group(&self) -> bool {
-        self.plan.has_own_group(self.leader)
+    fn all_ended(&self) -> bool {
+        self.ended_scope >= Some(self.plan.shared.scope_that_must_end())
+    }
+
+    fn report_scope_ended(&mut self, what: EndScope, send_report: &mut dyn FnMut(Report)) {
+        if self.ended_scope < Some(what) {
+            self.ended_scope = Some(what);
+            send_report(Report::AllEnded(what));
+        }
+    }
+
+    /// The leader's process group, if it may be signalled as a whole.
+    fn own_group(&self) -> Option<i32> {
+        self.plan.has_own_group(self.leader).then_some(self.leader)
     }
 }
 

@@ -9,13 +9,16 @@ mod takeover;
 
 use super::backstop::LateGuardTracker;
 use super::descriptors;
-use super::end::{JobEnd, JobEndReason, TerminationTrigger};
-use super::forward::SignalForwarder;
+use super::end::{
+    JobEnd, JobEndReason, KillReason, NamedProcess, TYPICAL_EXIT_TIME, TerminationTrigger,
+};
+use super::forward::{SignalForwarder, may_request_termination};
 use super::job_state::{JobPhase, JobState, UNKILLABLE_TIMEOUT};
 use super::launch::{JobGroup, JobPlan};
 use super::message::Report;
 use super::parent::JobParent;
 use super::process::Process;
+use super::sessions::note_work_sessions;
 use super::shared_state::{EndScope, StartBlocker};
 use super::signals::{ReceivedSignal, Signals};
 use super::sys::{self, BootTimeTimer};
@@ -37,6 +40,14 @@ const DESCRIPTOR_RELEASE_DELAY: Duration = Duration::from_millis(50);
 struct TerminationRequest {
     signal: i32,
     arrived_at: BootTime,
+}
+
+impl TerminationRequest {
+    /// Whether the job may still be ending because of this signal. After HUP, a job that lives on
+    /// has reloaded its configuration.
+    fn may_still_take_effect(self) -> bool {
+        self.signal != libc::SIGHUP && BootTime::now() < self.arrived_at + TYPICAL_EXIT_TIME
+    }
 }
 
 pub struct Job {
@@ -68,8 +79,10 @@ pub enum JobEvent {
     Woken,
     /// The whole job must end, and has been sent TERM.
     TermSent(TerminationTrigger),
-    /// The job has survived the KILL of its time limit or of `stop --force`. The lock must be kept
-    /// until the job is over.
+    /// This process was sent KILL, and perhaps others with it.
+    Killed(NamedProcess, KillReason),
+    /// The job has survived a KILL that its lease did not cause. The lock must be kept until the
+    /// job is over.
     SurvivedKill,
     /// The guard died, and we are ending the job.
     GuardDied,
@@ -123,12 +136,15 @@ impl Job {
             // wrapper got SIGINT too, and that signal tells it to wait for the leader's whole
             // group.
             let child_changed = self.handle_signals(signals);
-            if child_changed && matches!(self.parent, JobParent::Wrapper { .. }) {
-                // The child may have exited or stopped after `process_reports`. We have consumed
-                // its SIGCHLD, so check again now.
+            // Without a guard, the child may have exited or stopped after `process_reports`. We
+            // have consumed its SIGCHLD, so check again now.
+            let must_check = child_changed && matches!(self.parent, JobParent::Wrapper { .. });
+            if must_check || !self.events.is_empty() {
                 continue;
             }
-            if let Some(end) = self.state.end_if_over(self.plan.shared) {
+            let may_signal_all =
+                || self.parent.scan_process_tree(self.pid()).living().all(sys::may_signal);
+            if let Some(end) = self.state.end_if_over(self.plan.shared, may_signal_all) {
                 if let Some(terminal) = self.terminal.as_ref().filter(|_| end.was_killed()) {
                     terminal.restore_modes();
                 }
@@ -142,6 +158,9 @@ impl Job {
             let next = next
                 .min(self.enforce_lease_deadline())
                 .min(self.enforce_time_limit_and_forced_stop());
+            if !self.events.is_empty() {
+                continue;
+            }
             let fds = [Some(event_fd), Some(signals.fd()), self.parent.channel().map(AsFd::as_fd)];
             if self.alarm.wait(next.min(until), fds) || BootTime::now() >= until {
                 return JobEvent::Woken;
@@ -164,6 +183,7 @@ impl Job {
         let leader = self.pid();
         let has_job = self.parent.may_signal(leader);
         if has_job {
+            self.note_work_sessions(leader);
             self.plan.shared.require_end(EndScope::Group);
             self.forwarder.send_signal(signal, leader);
             if Process::is_stopped(leader) {
@@ -172,6 +192,19 @@ impl Job {
             self.parent.wake_guard();
         }
         has_job
+    }
+
+    /// Call this before the job gets a signal that may end it.
+    fn note_work_sessions(&self, leader: i32) {
+        let shared = self.plan.shared;
+        let is_ending = shared.scope_that_must_end() != EndScope::Leader
+            || self.last_termination_request.is_some_and(TerminationRequest::may_still_take_effect);
+        if !is_ending {
+            // The job has survived any earlier signal, so a session of that time may have become a
+            // daemon since.
+            shared.set_work_sessions(&[]);
+        }
+        note_work_sessions(shared, self.parent.pid(), leader, self.plan.scan_limit());
     }
 
     /// Ends the whole job as at a time limit. Returns false if there is no job yet.
@@ -318,19 +351,28 @@ impl Job {
                     self.events.push_back(JobEvent::TermSent(trigger));
                 }
             }
-            (Report::KillSent(TerminationTrigger::TimeLimit | TerminationTrigger::Force), _) => {
-                self.state.was_killed_at_cutoff = true;
+            (Report::KillSent(reason @ (KillReason::Cutoff | KillReason::Leftovers)), _) => {
+                self.state.was_killed_at_cutoff |= reason == KillReason::Cutoff;
                 self.report_survival_at = BootTime::now() + UNKILLABLE_TIMEOUT;
             }
-            (Report::KillSent(TerminationTrigger::Lease), _) => {
+            (Report::KillSent(KillReason::Lease), _) => {
                 self.state.was_ended_by_lease = true;
                 self.state.killed_at.get_or_insert_with(BootTime::now);
             }
-            (Report::LeftoversKilled, _) => self.state.killed_at = Some(BootTime::now()),
+            (Report::Killed(process, reason), _) => self.report_victim(Some(process), reason),
             (Report::AllEnded(must_end), _) => {
                 self.state.ended_scope = self.state.ended_scope.max(Some(must_end));
             }
             (Report::Started(_) | Report::Ended(_) | Report::Stopped(_), _) => {}
+        }
+    }
+
+    /// Reports the first process that gets KILL, whether the guard or the wrapper has sent it.
+    fn report_victim(&mut self, victim: Option<NamedProcess>, reason: KillReason) {
+        if let Some(process) = victim
+            && !std::mem::replace(&mut self.state.has_reported_victim, true)
+        {
+            self.events.push_back(JobEvent::Killed(process, reason));
         }
     }
 
@@ -358,6 +400,11 @@ impl Job {
         }
         arrived.retain(|arrived| !arrived.is_child_state_change());
         let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
+        if let Some(leader) = reachable
+            && arrived.iter().any(|arrived| may_request_termination(arrived.signal))
+        {
+            self.note_work_sessions(leader);
+        }
         let not_in_group = starting || self.holds_start;
         let requests =
             self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());

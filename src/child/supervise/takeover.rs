@@ -2,7 +2,7 @@
 
 use super::{Job, JobEvent};
 use crate::child::backstop::LateGuardAction;
-use crate::child::end::{JobEndReason, TerminationTrigger};
+use crate::child::end::{JobEndReason, KillReason, TerminationTrigger};
 use crate::child::job_state::JobPhase;
 use crate::child::launch::JobGroup;
 use crate::child::message::Report;
@@ -10,7 +10,7 @@ use crate::child::parent::JobParent;
 use crate::child::shared_state::Cutoff;
 use crate::child::shutdown::Shutdown;
 use crate::child::sys;
-use crate::child::tree::{NonJobChildren, SparedProcesses};
+use crate::child::tree::NonJobChildren;
 use crate::clock::BootTime;
 
 impl Job {
@@ -59,7 +59,9 @@ impl Job {
                 // cannot cancel the kill.
                 shared.require_job_dead_by(now);
                 self.handle_report(Report::TermSent(TerminationTrigger::Lease));
-                self.handle_report(Report::KillSent(TerminationTrigger::Lease));
+                self.handle_report(Report::KillSent(KillReason::Lease));
+                let known = self.snapshot.take();
+                self.report_victim(known.first_victim(), KillReason::Lease);
                 // The leader's pid and group id cannot have been reused: the guard is alive and has
                 // not reaped it.
                 if matches!(self.state.phase, JobPhase::Running(_)) {
@@ -68,12 +70,13 @@ impl Job {
                     }
                     sys::send_signal(leader, libc::SIGKILL);
                 }
-                self.snapshot.kill(SparedProcesses::None);
+                known.kill();
                 self.parent.wake_guard();
             }
             LateGuardAction::Wait => {}
             LateGuardAction::KillTree { guard_hangs } => {
-                self.parent.kill_job_for_late_guard(leader, guard_hangs);
+                let victim = self.parent.kill_job_for_late_guard(leader, guard_hangs);
+                self.report_victim(victim, KillReason::Lease);
             }
         }
         now + half_margin
@@ -98,14 +101,11 @@ impl Job {
         match self.cutoff_backstop.next_step(now, deadline, half_margin) {
             LateGuardAction::Nothing => return deadline,
             // The lock is still being renewed, so the wrapper can afford to wait until it is sure
-            // that the guard hangs. If the leader ended before the cutoff, the guard is left to end
-            // the remaining processes.
-            LateGuardAction::KillTree { guard_hangs: true }
-                if !matches!(self.state.phase, JobPhase::Ended(..))
-                    || self.state.cutoff_trigger.is_some() =>
-            {
+            // that the guard hangs.
+            LateGuardAction::KillTree { guard_hangs: true } => {
                 self.handle_report(Report::TermSent(trigger));
-                self.parent.kill_job_for_late_guard(self.pid(), true);
+                let victim = self.parent.kill_job_for_late_guard(self.pid(), true);
+                self.report_victim(victim, KillReason::Cutoff);
             }
             _ => {}
         }

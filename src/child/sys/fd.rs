@@ -10,12 +10,12 @@ use std::os::fd::{AsRawFd, IntoRawFd};
 /// descriptors that the wrapper opened, since the kernel assigns the lowest free number.
 const FD_SCAN_LIMIT: i32 = 256;
 
-/// Raises the guard's descriptor limit to make room for pidfds. Call it after forking the job,
-/// which must keep the caller's limit.
-pub(in crate::child) fn raise_descriptor_limit() {
-    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
-    }
+/// Raises this process's descriptor limit to make room for pidfds, and returns the limit. Call it
+/// after forking the job, which must keep the caller's limit.
+pub(in crate::child) fn raise_descriptor_limit() -> usize {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((1024, 1024));
+    let is_raised = soft == hard || setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok();
+    usize::try_from(if is_raised { hard } else { soft }).unwrap_or(usize::MAX)
 }
 
 pub(in crate::child) fn is_closed(fd: i32) -> bool {

@@ -27,5 +27,6 @@ pub(super) use signal::{
     set_ignored, stop_with_signal,
 };
 pub(super) use wait::{
-    peek_exit_status, reap_zombie, reap_zombies, take_stop_signal, wait_for_child,
+    is_unreaped_child, peek_exit_status, reap_zombie, reap_zombies, take_stop_signal,
+    wait_for_child,
 };

@@ -3,7 +3,7 @@
 
 use crate::child::end::JobStatus;
 use nix::errno::Errno;
-use nix::sys::wait::waitpid;
+use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::Pid;
 
 /// A change in the state of a child, as waitid(2) reports it.
@@ -13,6 +13,15 @@ struct ChildChange {
     code: i32,
     /// The exit status or the signal.
     status: i32,
+}
+
+impl ChildChange {
+    fn exit_status(self) -> JobStatus {
+        match self.code {
+            libc::CLD_EXITED => JobStatus::Exited(self.status.try_into().unwrap_or(u8::MAX)),
+            _ => JobStatus::Killed(self.status),
+        }
+    }
 }
 
 /// Calls waitid(2) without blocking. Returns `None` if no child has changed.
@@ -38,17 +47,19 @@ pub(in crate::child) fn take_stop_signal(child: i32) -> Option<i32> {
 
 /// Returns how this child ended, or `None` if it has not. The child stays a zombie.
 pub(in crate::child) fn peek_exit_status(child: i32) -> Option<JobStatus> {
-    poll_child_change(libc::P_PID, child, libc::WEXITED | libc::WNOWAIT).map(
-        |ChildChange { code, status, .. }| match code {
-            libc::CLD_EXITED => JobStatus::Exited(status.try_into().unwrap_or(u8::MAX)),
-            _ => JobStatus::Killed(status),
-        },
-    )
+    poll_child_change(libc::P_PID, child, libc::WEXITED | libc::WNOWAIT)
+        .map(ChildChange::exit_status)
 }
 
-/// Reaps a child if it is a zombie, and returns whether it was.
-pub(in crate::child) fn reap_zombie(child: i32) -> bool {
-    poll_child_change(libc::P_PID, child, libc::WEXITED).is_some()
+/// Whether `pid` is a child of this process, and so cannot be reused until we reap it.
+pub(in crate::child) fn is_unreaped_child(pid: i32) -> bool {
+    let only_look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    pid > 1 && waitid(Id::Pid(Pid::from_raw(pid)), only_look) != Err(Errno::ECHILD)
+}
+
+/// Reaps a child if it is a zombie, and returns how it has ended.
+pub(in crate::child) fn reap_zombie(child: i32) -> Option<JobStatus> {
+    poll_child_change(libc::P_PID, child, libc::WEXITED).map(ChildChange::exit_status)
 }
 
 /// Reaps dead children, stopping at the first one that is in `keep`.
@@ -56,7 +67,7 @@ pub(in crate::child) fn reap_zombies(keep: &[i32]) {
     while let Some(ChildChange { pid, .. }) =
         poll_child_change(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
     {
-        if keep.contains(&pid) || !reap_zombie(pid) {
+        if keep.contains(&pid) || reap_zombie(pid).is_none() {
             return;
         }
     }

@@ -11,7 +11,7 @@ use super::{Launcher, User};
 use crate::support::job_dir::chmod;
 use crate::support::jobs::write_executable;
 use crate::support::pty::Pty;
-use crate::support::wait::{SOON, wait_for};
+use crate::support::wait::{SOON, stays, wait_for};
 use crate::support::{JobDir, Process, Run, Server, stalls, wait_until};
 
 /// The worker needs 0.2 s to clean up after its first signal. Its child never exits, so that every
@@ -145,7 +145,7 @@ impl<'a> Scene<'a> {
         let wrapper = wrapper.or_else(|| pty.as_ref().map(Pty::leader)).expect("one of them");
         let job = self.await_worker(&wrapper).filter(|_| began.elapsed() < TIME_LIMIT)?;
         self.end(way, &wrapper, pty.as_mut());
-        let outlived_lock = wait_for("the job is dead, or the lock is free", SOON, || {
+        let outlived_lock = wait_for(&format!("the end after {way:?}, {terminal:?}"), SOON, || {
             let is_held = match way {
                 Way::LostLock => !wrapper.is_dead(),
                 _ => self.server.redis.exists(&self.key),
@@ -214,16 +214,13 @@ impl<'a> Scene<'a> {
             Way::LostLock => self.server.redis.send(&["DEL", &self.key]),
             Way::Kill => wrapper.signal(SIGKILL),
             Way::CtrlC => pty.expect("a terminal").write("\x03"),
-            Way::ClosedTerminal => {
-                pty.expect("a terminal").hang_up();
-                // su blocks HUP, and so goes on as it would without redlock-run. The lock must
-                // then stay until something else ends the job.
-                if self.launcher.line.starts_with("su ") {
-                    let is_held = || self.server.redis.exists(&self.key);
-                    crate::support::wait::stays("held", Duration::from_millis(300), is_held);
-                    wrapper.signal(SIGTERM);
-                }
-            }
+            Way::ClosedTerminal => pty.expect("a terminal").hang_up(),
+        }
+        if self.launcher.survives == Some(way) {
+            stays("the lock is held", Duration::from_millis(300), || {
+                self.server.redis.exists(&self.key)
+            });
+            wrapper.signal(SIGTERM);
         }
     }
 

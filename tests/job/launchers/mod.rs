@@ -7,7 +7,7 @@ mod rules;
 use std::sync::Mutex;
 
 use crate::support::{Server, in_parallel, skip, stalls, tools};
-use cell::{Ending, Scene, Way};
+use cell::{Ending, Scene, Terminal, Way};
 use rules::{Excuse, Fault};
 
 /// A way to start the worker.
@@ -17,6 +17,15 @@ struct Launcher {
     user: User,
     /// Why a cell of this row may break which rules.
     excuses: fn(Ending) -> Vec<(Fault, Excuse)>,
+    /// A way that does not end this launcher's job even without redlock-run. The lock must then
+    /// stay until TERM ends the job.
+    survives: Option<Way>,
+}
+
+impl Launcher {
+    const fn new(line: &'static str) -> Self {
+        Self { line, user: User::Any, excuses: |_| Vec::new(), survives: None }
+    }
 }
 
 /// Who starts redlock-run.
@@ -31,20 +40,19 @@ enum User {
     OrdinaryWithSudo,
 }
 
-fn no_excuses(_: Ending) -> Vec<(Fault, Excuse)> {
-    Vec::new()
-}
-
 /// For a launcher that forwards signals to a worker which has got them already.
 fn repeats_signals(_: Ending) -> Vec<(Fault, Excuse)> {
-    vec![(Fault::SignalRepeated, Excuse::SameWithoutUs)]
+    [Fault::SignalRepeated, Fault::SignalRepeatedLater]
+        .map(|fault| (fault, Excuse::SameWithoutUs))
+        .into()
 }
 
-/// sudo forwards signals too. With `use_pty` it also reads Ctrl-C itself, and sends INT to the
-/// processes on its own terminal.
+/// With `use_pty` and a terminal, sudo forwards signals to the command's whole process group.
 fn sudo_with_pty(ending: Ending) -> Vec<(Fault, Excuse)> {
     match ending.way {
-        Way::CtrlC => vec![(Fault::OutlivesLock, Excuse::CtrlCUnderUsePty)],
+        _ if ending.terminal == Terminal::Without => Vec::new(),
+        Way::Term | Way::Stop => vec![(Fault::SignalRepeatedLater, Excuse::HalfwaySignal)],
+        Way::CtrlC => Vec::new(),
         _ => repeats_signals(ending),
     }
 }
@@ -77,93 +85,100 @@ fn assert_row(name: &str, launcher: &Launcher) {
     assert!(failed.is_empty(), "{name}: {failed:#?}");
 }
 
-fn assert_plain_row(name: &str, line: &'static str) {
-    assert_row(name, &Launcher { line, user: User::Any, excuses: no_excuses });
-}
-
 #[test]
 fn no_launcher() {
-    assert_plain_row("none", "./worker");
+    assert_row("none", &Launcher::new("./worker"));
 }
 
 #[test]
 fn a_shell() {
-    assert_plain_row("sh -c", "-c './worker; :'");
+    assert_row("sh -c", &Launcher::new("-c './worker; :'"));
 }
 
 #[test]
 fn a_pipeline() {
-    assert_plain_row("pipeline", "-c './worker | cat'");
+    assert_row("pipeline", &Launcher::new("-c './worker | cat'"));
 }
 
 #[test]
 fn a_shell_behind_a_shell() {
-    assert_plain_row("two shells", r#"-c 'sh -c "./worker; :"; :'"#);
+    assert_row("two shells", &Launcher::new(r#"-c 'sh -c "./worker; :"; :'"#));
 }
 
 #[test]
 fn a_script_that_exits_in_its_trap() {
-    assert_plain_row("trap", r#"bash -c 'trap "exit 1" HUP INT TERM; ./worker & wait'"#);
+    assert_row("trap", &Launcher::new(r#"bash -c 'trap "exit 1" HUP INT TERM; ./worker & wait'"#));
 }
 
 /// The shell runs its trap only when the worker has exited, and does not forward the signal.
 #[test]
 fn a_script_that_waits_in_spite_of_the_signal() {
-    assert_plain_row("waiting trap", r#"-c 'sh -c "trap : HUP INT TERM; ./worker; :"; :'"#);
+    assert_row(
+        "waiting trap",
+        &Launcher::new(r#"-c 'sh -c "trap : HUP INT TERM; ./worker; :"; :'"#),
+    );
 }
 
 #[test]
 fn a_shell_with_signal_main() {
-    assert_plain_row("--signal-main", "--signal-main -c './worker; :'");
+    assert_row("--signal-main", &Launcher::new("--signal-main -c './worker; :'"));
 }
 
 #[test]
 fn flock() {
-    assert_plain_row("flock", "flock worker ./worker");
+    assert_row("flock", &Launcher::new("flock worker ./worker"));
 }
 
 #[test]
 fn make() {
-    assert_row("make", &Launcher { line: "make -s", user: User::Any, excuses: repeats_signals });
+    // After HUP, make waits for its children without forwarding the signal.
+    let survives = Some(Way::ClosedTerminal);
+    assert_row(
+        "make",
+        &Launcher { excuses: repeats_signals, survives, ..Launcher::new("make -s") },
+    );
 }
 
 #[test]
 fn timeout_behind_a_shell() {
     let line = "-c 'timeout 1h ./worker; :'";
-    assert_row("timeout", &Launcher { line, user: User::Any, excuses: repeats_signals });
+    // timeout leaves the terminal's foreground group, and the shell waits for it.
+    let survives = Some(Way::CtrlC);
+    assert_row("timeout", &Launcher { excuses: repeats_signals, survives, ..Launcher::new(line) });
 }
 
 #[test]
 fn su() {
     let line = "su -s /bin/sh nobody -c './worker; :'";
-    assert_row("su -c", &Launcher { line, user: User::Root, excuses: no_excuses });
+    // su blocks HUP.
+    let survives = Some(Way::ClosedTerminal);
+    assert_row("su -c", &Launcher { user: User::Root, survives, ..Launcher::new(line) });
 }
 
 #[test]
 fn su_behind_a_shell() {
     let line = r#"-c 'su -s /bin/sh nobody -c "./worker; :"; :'"#;
-    assert_row("sh, su -c", &Launcher { line, user: User::Root, excuses: no_excuses });
+    assert_row("sh, su -c", &Launcher { user: User::Root, ..Launcher::new(line) });
 }
 
 #[test]
 fn sudo_without_use_pty() {
     let line = "sudo -u nobody sh -c './worker; :'";
     let user = User::RootWithSudo("!use_pty");
-    assert_row("sudo", &Launcher { line, user, excuses: no_excuses });
+    assert_row("sudo", &Launcher { user, ..Launcher::new(line) });
 }
 
 #[test]
 fn sudo_with_use_pty() {
     let line = "sudo -u nobody sh -c './worker; :'";
     let user = User::RootWithSudo("use_pty");
-    assert_row("sudo, use_pty", &Launcher { line, user, excuses: sudo_with_pty });
+    assert_row("sudo, use_pty", &Launcher { user, excuses: sudo_with_pty, ..Launcher::new(line) });
 }
 
 #[test]
 fn sudo_by_an_ordinary_user() {
     let excuses = |ending: Ending| {
-        // On a terminal nothing passes the signal from the shell to the worker. Without one, the
-        // signal for the process group is refused for the worker.
+        // sudo forwards the signal to the worker, but nobody can signal the worker's child.
         let mut excuses = vec![(Fault::NoSignal, Excuse::AnotherUser)];
         if matches!(ending.way, Way::LostLock | Way::Kill) {
             excuses.push((Fault::OutlivesLock, Excuse::AnotherUser));
@@ -171,5 +186,8 @@ fn sudo_by_an_ordinary_user() {
         excuses
     };
     let line = "sudo -u daemon ./worker";
-    assert_row("sudo, not root", &Launcher { line, user: User::OrdinaryWithSudo, excuses });
+    assert_row(
+        "sudo, not root",
+        &Launcher { user: User::OrdinaryWithSudo, excuses, ..Launcher::new(line) },
+    );
 }

@@ -17,8 +17,10 @@ pub(super) enum Fault {
     OutlivesLock,
     /// The worker or its child was killed without having had a signal.
     NoSignal,
-    /// The worker or its child got the same signal twice.
+    /// The worker got the same signal twice.
     SignalRepeated,
+    /// The worker's child did, in the whole time until its KILL.
+    SignalRepeatedLater,
     /// The worker was killed during its clean-up.
     CleanUpAborted,
     /// The child got KILL, and the run did not say so.
@@ -31,8 +33,9 @@ pub(super) enum Excuse {
     SameWithoutUs,
     /// The worker belongs to a user whom redlock-run may not signal.
     AnotherUser,
-    /// The Ctrl-C does not reach redlock-run, to which the job seems to end by itself.
-    CtrlCUnderUsePty,
+    /// redlock-run cannot know whether sudo has forwarded the signal, and so sends it halfway to
+    /// the KILL. Guarantees names that limit.
+    HalfwaySignal,
 }
 
 #[derive(Debug)]
@@ -75,11 +78,16 @@ fn faults(history: &History) -> Vec<Fault> {
     }
     let signals: Vec<_> = history.log.lines().filter_map(|line| line.split_once(" got ")).collect();
     let has_signal = |name| signals.iter().any(|(receiver, _)| *receiver == name);
+    let is_repeated = |name| {
+        let mut seen = BTreeSet::new();
+        signals.iter().any(|(receiver, signal)| *receiver == name && !seen.insert(signal))
+    };
     // A run that was killed cannot report anything.
     let is_reported = history.way == Way::Kill || history.stderr.contains("sent SIGKILL to '");
     [
         (Fault::NoSignal, !has_signal("worker") || !has_signal("child")),
-        (Fault::SignalRepeated, signals.iter().collect::<BTreeSet<_>>().len() < signals.len()),
+        (Fault::SignalRepeated, is_repeated("worker")),
+        (Fault::SignalRepeatedLater, is_repeated("child")),
         (Fault::CleanUpAborted, has_signal("worker") && !history.log.contains("has finished")),
         (Fault::KillNotReported, !is_reported),
     ]

@@ -1,0 +1,94 @@
+//! What the end of the leader, the job's first process, means for the rest of its process group.
+//! No input or output.
+
+use super::rules::Signalled;
+use crate::child::end::JobStatus;
+use crate::child::launch::TerminationPolicy;
+use crate::child::shared_state::SentSignal;
+use crate::child::signals::is_termination_signal;
+use crate::clock::BootTime;
+
+/// When and how the leader has ended.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderEnd {
+    pub(super) at: BootTime,
+    pub(super) status: JobStatus,
+    /// Whether the job had been asked to end by then.
+    pub(super) was_asked: bool,
+}
+
+impl LeaderEnd {
+    /// Whether the other processes must end even if nobody has asked for that. They must if a signal
+    /// has killed the leader, unless that was PIPE, as in `… | head`.
+    pub(super) fn ends_the_job(self) -> bool {
+        matches!(self.status, JobStatus::Killed(signal) if signal != libc::SIGPIPE)
+    }
+
+    /// Whether the rest of the group has had a termination signal. `last` is the last one that the
+    /// wrapper knows of, which may be an old one that the job has survived.
+    pub(super) fn group_is_signalled(self, last: Option<SentSignal>) -> Signalled {
+        match (self.status, last) {
+            (status, Some(SentSignal::ToGroup(signal)))
+                if self.was_asked
+                    || !self.ends_the_job()
+                    || status == JobStatus::Killed(signal) =>
+            {
+                Signalled::Yes
+            }
+            (JobStatus::Exited(_), _) => Signalled::Perhaps,
+            // The signal has not come through the wrapper, so it may have gone to the whole group.
+            (JobStatus::Killed(signal), _)
+                if is_termination_signal(signal) && last != Some(SentSignal::ToLeader(signal)) =>
+            {
+                Signalled::Perhaps
+            }
+            (JobStatus::Killed(_), _) => Signalled::No,
+        }
+    }
+
+    /// The signal for the rest of the group.
+    pub(super) fn signal_for_group(
+        self,
+        last: Option<SentSignal>,
+        policy: TerminationPolicy,
+    ) -> i32 {
+        match self.status {
+            // Without a terminal, the whole group would have got this signal.
+            JobStatus::Killed(signal) if last == Some(SentSignal::ToLeader(signal)) => {
+                if policy.signal_main { policy.term_signal } else { signal }
+            }
+            // The leader has crashed, or somebody has killed it.
+            JobStatus::Killed(_) if !self.was_asked => libc::SIGTERM,
+            _ => policy.term_signal,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::JobStatus::{Exited, Killed};
+    use super::SentSignal::{ToGroup, ToLeader};
+    use super::Signalled::{No, Perhaps, Yes};
+    use super::{BootTime, LeaderEnd};
+    use libc::{SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGSEGV, SIGTERM, SIGUSR1};
+
+    #[test]
+    fn the_leaders_end_tells_whether_its_group_must_end_and_has_had_the_signal() {
+        for (status, was_asked, last, ends_the_job, signalled) in [
+            (Exited(1), true, Some(ToLeader(SIGTERM)), false, Perhaps),
+            (Exited(130), false, Some(ToGroup(SIGINT)), false, Yes),
+            (Killed(SIGPIPE), false, None, false, No),
+            (Killed(SIGINT), false, Some(ToGroup(SIGINT)), true, Yes),
+            (Killed(SIGTERM), true, Some(ToLeader(SIGTERM)), true, No),
+            (Killed(SIGUSR1), true, Some(ToLeader(SIGUSR1)), true, No),
+            (Killed(SIGSEGV), true, Some(ToGroup(SIGTERM)), true, Yes),
+            // The job had survived a HUP, and somebody else kills its leader.
+            (Killed(SIGTERM), false, Some(ToLeader(SIGHUP)), true, Perhaps),
+            (Killed(SIGKILL), false, Some(ToGroup(SIGHUP)), true, No),
+        ] {
+            let end = LeaderEnd { at: BootTime::NEVER, status, was_asked };
+            let found = (end.ends_the_job(), end.group_is_signalled(last));
+            assert_eq!(found, (ends_the_job, signalled), "{status:?} {was_asked} {last:?}");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Lets signals interrupt the waits of a run that has no job.
+
+use crate::child::{PreparedJob, Signals};
+use crate::client::Interrupt;
+use std::os::fd::BorrowedFd;
+
+/// Interrupts a wait after a given number of fatal signals.
+pub(super) struct SignalInterrupt<'a> {
+    signals: &'a mut Signals,
+    /// How many more fatal signals must arrive before the wait is interrupted.
+    signals_left: u32,
+    pub(super) last_signal: Option<i32>,
+    /// The prepared job, through which orphaned processes are reaped. It is set only during the
+    /// wait for the lock.
+    prepared: Option<&'a PreparedJob>,
+}
+
+impl<'a> SignalInterrupt<'a> {
+    pub(super) fn new(signals: &'a mut Signals, count: u32) -> Self {
+        Self { signals, signals_left: count, last_signal: None, prepared: None }
+    }
+
+    pub(super) fn reaping_orphans_of(self, prepared: &'a PreparedJob) -> Self {
+        Self { prepared: Some(prepared), ..self }
+    }
+}
+
+impl Interrupt for SignalInterrupt<'_> {
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.signals.fd())
+    }
+
+    fn interrupted(&mut self) -> bool {
+        if let Some(signal) = self.signals.take_fatal_signal() {
+            self.last_signal = Some(signal);
+            self.signals_left = self.signals_left.saturating_sub(1);
+        } else if let Some(prepared) = self.prepared {
+            // No fatal signal has arrived, so the wait may have been woken by SIGCHLD. Reap any
+            // orphans that have exited.
+            prepared.reap_orphans();
+        }
+        self.signals_left == 0
+    }
+}
