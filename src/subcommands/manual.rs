@@ -33,10 +33,7 @@ const LAST_CHANGE_DATE: &str = "2026-12-27";
 
 pub(super) fn render_man_page() -> Result<Vec<u8>> {
     let mut page = Vec::new();
-    let command = cli::run_clap_command()
-        .before_long_help(None::<&str>)
-        .after_help(None::<&str>)
-        .after_long_help(None::<&str>);
+    let command = cli::run_clap_command();
     let man = Man::new(command).title("REDLOCK-RUN").section("1").date(LAST_CHANGE_DATE);
     man.render_title(&mut page)?;
     // Turn off hyphenation, so that addresses and options can be copied intact.

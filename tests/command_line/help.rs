@@ -60,6 +60,20 @@ fn the_short_help_fits_one_screen_with_an_example_the_subcommands_and_the_usual_
 }
 
 #[test]
+fn the_help_the_manual_page_and_guarantees_describe_the_end_of_a_job_alike() {
+    let words =
+        |text: &str| text.replace(['`', '\\'], "").split_whitespace().collect::<Vec<_>>().join(" ");
+    let help = printed(&["--help"]);
+    assert!(help.starts_with("Run a command"), "{help}");
+    let (_, section) = help.split_once("How a job ends:").expect("the section");
+    let (section, _) = section.split_once("Subcommands,").expect("the next section");
+    let documents = [printed(&["man"]), include_str!("../../docs/design/guarantees.md").to_owned()];
+    for paragraph in section.trim().split("\n\n").map(words) {
+        assert!(documents.iter().all(|text| words(text).contains(&paragraph)), "{paragraph}");
+    }
+}
+
+#[test]
 fn the_long_help_has_all_options_in_groups_and_all_subcommands() {
     let text = printed(&["--help"]);
     let command = redlock_run::cli::run_clap_command();
