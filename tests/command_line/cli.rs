@@ -213,8 +213,23 @@ fn version_prints_a_constant_name() {
 
 #[test]
 fn the_fast_path_agrees_with_clap_on_every_line_it_accepts() {
-    let options = "-k --key -t --ttl -w --wait -E --slots --schedule -u --url -n --nonblock -q --quiet --no-guard -v --key=a";
-    let options: Vec<&str> = options.split(' ').collect();
+    // Of all options that clap knows, use those that the fast path knows too.
+    let spellings = |option: &clap::Arg| {
+        let long = option.get_long().map(|long| format!("--{long}"));
+        long.into_iter().chain(option.get_short().map(|short| format!("-{short}")))
+    };
+    let is_fast = |option: &String| {
+        let option = option.as_str();
+        let lines =
+            [&[option, "1", "--"][..], &[option, "1", "-k", "1", "--"], &[option, "-k", "1", "--"]];
+        lines.iter().any(|line| {
+            parse_run_without_clap(&line.iter().map(Into::into).collect::<Vec<_>>()).is_some()
+        })
+    };
+    let command = <RunArgs as clap::CommandFactory>::command();
+    let fast: Vec<_> = command.get_arguments().flat_map(spellings).filter(is_fast).collect();
+    assert!(fast.iter().any(|option| option == "--time-limit"), "{fast:?}");
+    let options: Vec<&str> = fast.iter().map(String::as_str).chain(["-v", "--key=a"]).collect();
     let values = ["job", "", "a b", "a,b", "=1", "status", "help", "5", "-", "-5", "--"];
     let (mut rng, mut parsed) = (Rng::new(19, 0), 0);
     for _ in 0..20_000 {

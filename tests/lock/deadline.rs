@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::support::jobs::{IGNORES_TERM, sh};
-use crate::support::lease::{end_of_lease, last_seen_alive};
+use crate::support::lease::{Death, end_of_lease, judge_death, last_seen_alive};
 use crate::support::wait::SOON;
 use crate::support::{
     JobDir, Mode, Proxy, Server, container, in_parallel, stalls, trials, wait_until,
@@ -17,7 +17,6 @@ use crate::support::{
 const TTL: &str = "3s";
 const LEASE: Duration = Duration::from_secs(3);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(714);
-const KILLED_BEFORE: Duration = Duration::from_millis(107);
 /// This close to the next renewal, its request may already be in flight.
 const RENEWAL_WINDOW: Duration = Duration::from_millis(50);
 
@@ -30,36 +29,33 @@ fn fault_delay(trial: u32) -> Duration {
     RENEWAL_INTERVAL * (trial % 4 * 16 + noise) / 80
 }
 
-/// The result of one trial.
-enum Verdict {
-    /// The job was dead this long before its lease ended.
-    InTime(Duration),
-    /// A machine stall explains the job's late death, or the fault came too close to a renewal.
-    Inconclusive,
-}
-
-/// Runs trials of one fault until enough are conclusive.
+/// Runs trials of one fault until enough jobs have died in time. A stall excuses a late job, but one
+/// more job must then die in time, because a busy machine would otherwise excuse a real bug too.
 fn run_trials(name: &str, fault: fn(&mut Server, &Proxy)) {
-    let (margins, mut started) = (Mutex::new(Vec::new()), 0);
-    let conclusive = || {
-        u32::try_from(margins.lock().expect("an unpoisoned mutex").len()).expect("a small count")
+    let (deaths, mut started) = (Mutex::new(Vec::new()), 0);
+    let count = |kind| {
+        let deaths = deaths.lock().expect("an unpoisoned mutex");
+        u32::try_from(deaths.iter().filter(|death| **death == kind).count()).expect("a small count")
     };
-    while conclusive() < trials(5) {
-        if started > 4 * trials(5) {
-            return crate::support::skip(stalls::TOO_SLOW);
-        }
-        let missing = trials(5) - conclusive();
-        in_parallel(missing, |number| match trial(started + number, fault) {
-            Verdict::InTime(margin) => margins.lock().expect("an unpoisoned mutex").push(margin),
-            Verdict::Inconclusive => {}
+    let missing = || (trials(5) + count(Death::LateInStall)).saturating_sub(count(Death::InTime));
+    while missing() > 0 && started < 4 * trials(5) {
+        let round = missing();
+        in_parallel(round, |number| {
+            let death = trial(started + number, fault);
+            deaths.lock().expect("an unpoisoned mutex").extend(death);
         });
-        started += missing;
+        started += round;
     }
-    let worst = margins.into_inner().expect("an unpoisoned mutex").into_iter().min();
-    println!("{name}: {started} trials, worst margin {worst:?}");
+    let (in_time, late) = (count(Death::InTime), count(Death::LateInStall));
+    println!("{name}: {started} trials, {in_time} in time, {late} late during a stall");
+    assert!(late <= in_time, "{late} jobs outlived their lease, and only {in_time} did not");
+    if missing() > 0 {
+        crate::support::skip(stalls::TOO_SLOW);
+    }
 }
 
-fn trial(number: u32, fault: fn(&mut Server, &Proxy)) -> Verdict {
+/// Returns `None` if the fault came too close to a renewal.
+fn trial(number: u32, fault: fn(&mut Server, &Proxy)) -> Option<Death> {
     let mut server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let run = sh(&server, &["--ttl", TTL], IGNORES_TERM).env("REDLOCK_RUN_URL", proxy.url());
@@ -76,21 +72,7 @@ fn trial(number: u32, fault: fn(&mut Server, &Proxy)) -> Verdict {
     let alive = last_seen_alive(&[job]);
     run.finish().any_output().within(Duration::from_secs(30)).expect_status(79);
     assert!(run.processes().is_empty(), "a process of the job survived");
-    if is_last { judge(end, alive) } else { Verdict::Inconclusive }
-}
-
-fn judge(end: SystemTime, alive: SystemTime) -> Verdict {
-    let late = match end.duration_since(alive) {
-        Ok(margin) => return Verdict::InTime(margin),
-        Err(late) => late.duration(),
-    };
-    let stalled = stalls::between(end - KILLED_BEFORE, alive);
-    println!("alive {late:?} after the lease's end; the machine stalled for {stalled:?}");
-    assert!(
-        late <= stalled,
-        "alive {late:?} after the lease's end; stalls explain only {stalled:?}"
-    );
-    Verdict::Inconclusive
+    is_last.then(|| judge_death(end, alive))
 }
 
 #[test]

@@ -52,12 +52,13 @@ pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
 }
 
 /// Returns the outcome of a run whose lease is so short that a machine stall of `stall` can make it
-/// expire. The run is repeated if it has lost its lock (79) and the machine stalled for that long.
+/// expire. The run is repeated if it has lost its lock (79) and a single stall was that long.
 /// See [`stalls::until_conclusive`].
 pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Option<Outcome> {
     stalls::until_conclusive(|| {
         let started = Instant::now();
-        Some(run()).filter(|outcome| outcome.code() != Some(79) || stalls::since(started) < stall)
+        Some(run())
+            .filter(|outcome| outcome.code() != Some(79) || stalls::longest_since(started) < stall)
     })
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use super::jobs::KEY;
 use super::proc::Process;
 use super::server::Server;
+use super::skipped::append_to_list;
 use super::stalls;
 use super::wait::{SOON, wait_until, watch_until};
 
@@ -42,17 +43,39 @@ pub(crate) fn last_seen_alive(processes: &[Process]) -> SystemTime {
 /// a fortieth.
 const KILL_MARGIN: Duration = Duration::from_millis(107);
 
-/// Asserts that all `processes` die before `end`. See [`stalls::assert_in_time`].
+/// Whether a job was dead before its lease ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Death {
+    InTime,
+    /// It was late, but by no more than the machine has stalled.
+    LateInStall,
+}
+
+/// Judges a job that was last seen `alive` then, and whose lease ended at `end`. Fails if it was
+/// later than stalls explain. Each verdict goes to the file that `REDLOCK_DEATHS` names, so that
+/// `scripts/test` can count the late jobs, and fail if they are the majority.
+#[track_caller]
+pub(crate) fn judge_death(end: SystemTime, alive: SystemTime) -> Death {
+    let Ok(late) = alive.duration_since(end) else {
+        append_to_list("REDLOCK_DEATHS", "in time");
+        return Death::InTime;
+    };
+    let stalled = stalls::between(end - KILL_MARGIN, alive);
+    let facts =
+        format!("alive {late:?} after the lease's end; the machine stalled for {stalled:?}");
+    assert!(late <= stalled, "{facts}");
+    println!("{facts}");
+    append_to_list("REDLOCK_DEATHS", "late");
+    Death::LateInStall
+}
+
+/// Asserts that all `processes` die before `end`. See [`judge_death`].
 #[track_caller]
 pub(crate) fn assert_dead_before(end: SystemTime, processes: &[Process]) {
     stalls::watch();
-    let alive = last_seen_alive(processes);
-    let Ok(late) = alive.duration_since(end) else { return };
-    stalls::assert_in_time(
-        "a process of the job outlived the lease",
-        late,
-        stalls::between(end - KILL_MARGIN, alive),
-    );
+    if judge_death(end, last_seen_alive(processes)) == Death::LateInStall {
+        super::skip(stalls::TOO_SLOW);
+    }
 }
 
 /// Waits until all of `processes` are dead, and asserts that the lock was held until then.

@@ -106,13 +106,20 @@ pub(crate) fn assert_in_time(what: &str, late: Duration, stalled: Duration) {
 }
 
 /// Repeats a `trial` that returns `None` if the machine was too slow for its set-up. If that
-/// happens each time, reports the test as skipped.
+/// happens each time, reports the test as skipped, and says whether the machine has really stalled.
 #[allow(dead_code)] // Not used by the other test programs.
 pub(crate) fn until_conclusive<T>(mut trial: impl FnMut() -> Option<T>) -> Option<T> {
     const TRIES: u32 = 10;
+    watch();
+    let began = Instant::now();
     let result = (0..TRIES).find_map(|_| trial());
     if result.is_none() {
-        super::skip(TOO_SLOW);
+        let has_stalled = longest_since(began) > INTERVAL;
+        super::skip(if has_stalled {
+            TOO_SLOW
+        } else {
+            "it never reached its case, although the machine did not stall"
+        });
     }
     result
 }
