@@ -59,6 +59,15 @@ fn a_reader_that_ends_just_after_it_causes_no_delay() {
     assert_no_delay(&group, &waiters, || end(reader));
 }
 
+/// The holder makes no counter, but its waiter does.
+#[test]
+fn a_run_with_no_trace_that_ends_just_after_it_causes_no_delay() {
+    let Some(group) = group() else { return };
+    let waiters = Waiters::at(group.urls(), &group.servers[..1]);
+    let holder = waiters.holding(&[&SENTINEL[..], &["--no-trace", "--ttl", "2m"]].concat());
+    assert_no_delay(&group, &waiters, || end(holder));
+}
+
 /// `user` has the permissions of the user who releases the lock.
 fn assert_release_causes_no_delay(user: &str) {
     let Some(group) = group() else { return };
