@@ -3,22 +3,17 @@
 
 use super::address::Endpoint;
 use super::bulk::TargetServer;
-use super::cluster::{Cluster, ClusterMember, preferred_hosts_by_server_id};
+use super::cluster::{Cluster, ClusterMember};
 use super::fault::{Fault, FaultKind};
 use super::interrupt::Interrupt;
+use super::masters::PreferredHosts;
 use super::nodes::Nodes;
-use super::request::{CLUSTER_NODES_QUERY, ServerQuery};
+use super::request::CLUSTER_NODES_QUERY;
 use super::topology::query_cluster_of_node;
 use crate::clock::BootTime;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 const CLUSTER_HASH_SLOT_COUNT: usize = 16384;
-
-const PREFERRED_HOSTS_QUERY: ServerQuery<HashMap<String, String>> = ServerQuery {
-    command: &["cluster"],
-    words: &["SHARDS"],
-    read: |reply| Ok(preferred_hosts_by_server_id(reply)),
-};
 
 /// A snapshot of a cluster: the masters that may have keys, and the hash slots of each, as the
 /// masters themselves report them.
@@ -51,25 +46,11 @@ impl ClusterLayout {
         let Some(cluster) = query_cluster_of_node(nodes, index, BootTime::NEVER, interrupt)? else {
             return Ok(None);
         };
-        // Ignore a failure of `CLUSTER SHARDS`. Redis 6 lacks that command, and users of earlier
-        // releases may lack the permission for it.
-        let hosts = nodes
-            .ask_one_node(index, PREFERRED_HOSTS_QUERY, BootTime::NEVER, interrupt)?
-            .unwrap_or_default();
+        let hosts = PreferredHosts::query(nodes, index, interrupt)?;
         let mut by_name = false;
         loop {
-            let locate = |nodes: &Nodes, member: &ClusterMember| {
-                let preferred = hosts.get(&member.id).map(|host| member.endpoint_with_host(host));
-                let endpoint =
-                    preferred.or_else(|| member.endpoint_with_announced_name().filter(|_| by_name));
-                match endpoint.unwrap_or_else(|| member.endpoint.clone()) {
-                    Endpoint::Tcp(host, port) => nodes.nodes[index]
-                        .connection
-                        .location
-                        .endpoint_defaulting_to_current_host(&host, port),
-                    other => other,
-                }
-            };
+            let locate =
+                |nodes: &Nodes, member: &ClusterMember| hosts.locate(nodes, index, member, by_name);
             let question = |master| {
                 (
                     TargetServer { node: index, master: Some(locate(nodes, master)) },
@@ -79,7 +60,7 @@ impl ClusterLayout {
             let questions: Vec<_> = cluster.masters_with_slots().map(question).collect();
             let answers = nodes.send_each_to_its_server(&questions, BootTime::NEVER, interrupt)?;
             let may_prefer_names =
-                hosts.is_empty() && cluster.0.iter().any(|member| member.name.is_some());
+                hosts.is_unknown() && cluster.0.iter().any(|member| member.name.is_some());
             match answers
                 .into_iter()
                 .map(|answer| Ok(answer?.reply))

@@ -2,6 +2,8 @@
 
 /// Missing ACL permissions.
 mod acl;
+/// `check` on a cluster whose masters differ.
+mod check_cluster;
 /// `check` on servers that lack a feature.
 mod check_features;
 /// What `check` must not overlook, and what it must not leave behind.

@@ -1,0 +1,55 @@
+//! Checks the settings of each master of a cluster, because any of them may get a lock.
+
+use super::{CheckReport, Finding, FindingSeverity, server};
+use crate::client::{
+    Cluster, Endpoint, Fault, INFO_QUERY, InfoFields, NoInterrupt, Nodes, ask_each_master,
+};
+
+/// Checks all masters of `cluster`, which is the node at `index`. Masters for which the same was
+/// found share one finding.
+pub(super) fn check_all_masters(
+    nodes: &mut Nodes,
+    index: usize,
+    cluster: &Cluster,
+    report: &mut CheckReport,
+) {
+    let mut shared: Vec<Finding> = Vec::new();
+    ask_each_master(nodes, index, cluster, &INFO_QUERY, &mut NoInterrupt, |master, facts| {
+        for finding in findings_of_master(master, &facts) {
+            if let Some(same) = shared.iter_mut().find(|known| known.says_the_same_as(&finding)) {
+                same.servers.extend(finding.servers);
+            } else {
+                // Keep the findings about one subject together.
+                let last = shared.iter().rposition(|known| known.about == finding.about);
+                shared.insert(last.map_or(shared.len(), |at| at + 1), finding);
+            }
+        }
+    })
+    .expect("not interruptible");
+    report.findings.extend(shared);
+}
+
+/// Reports on the one `master` that has answered with `facts`, if the cluster has not listed the
+/// other masters.
+pub(super) fn check_only_one_master(
+    master: &Endpoint,
+    facts: &Result<InfoFields, Fault>,
+    report: &mut CheckReport,
+) {
+    report.findings.extend(findings_of_master(master, facts));
+    let text = "the cluster does not list its masters: the settings of the others are not checked";
+    report.add_finding(FindingSeverity::CannotTell, "server", text, "");
+}
+
+fn findings_of_master(master: &Endpoint, facts: &Result<InfoFields, Fault>) -> Vec<Finding> {
+    let mut report = CheckReport { server: Some(master.to_string()), findings: Vec::new() };
+    match facts {
+        Ok(facts) => server::check_settings(facts, &mut report),
+        Err(fault) => {
+            let text =
+                format!("eviction and persistence are not checked, because INFO failed: {fault}");
+            report.add_finding(FindingSeverity::CannotTell, "server", text, "");
+        }
+    }
+    report.findings
+}

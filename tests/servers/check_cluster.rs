@@ -1,0 +1,81 @@
+//! `check` reports on every master of a cluster, and says the same each time.
+
+use serde_json::Value;
+
+use crate::support::cluster::Cluster;
+use crate::support::jobs::KEY;
+use crate::support::{Outcome, Run};
+
+fn check(cluster: &Cluster, options: &[&str]) -> Outcome {
+    Run::without_url([&["check", "--url", &cluster.url(0)], options].concat()).finish()
+}
+
+fn addresses(cluster: &Cluster) -> [String; 3] {
+    [0, 1, 2].map(|index| format!("127.0.0.1:{}", cluster.servers[index].port()))
+}
+
+fn let_evict(cluster: &Cluster, index: usize) {
+    cluster.servers[index].redis.send(&["CONFIG", "SET", "maxmemory", "100mb"]);
+    cluster.servers[index].redis.send(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+}
+
+#[test]
+fn each_run_names_the_master_that_evicts_keys() {
+    let cluster = Cluster::start_with(0, &["--appendonly", "yes"]);
+    let_evict(&cluster, 1);
+    let [a, b, c] = addresses(&cluster);
+    let expected = format!(
+        "ok    memory       {a}, {c}: it never drops keys (noeviction)\n\
+         warn  memory       {b}: volatile-lru: when memory is full, the server drops locks first\n"
+    );
+    let findings = |_| {
+        let outcome = check(&cluster, &[KEY]);
+        // The first line has the time that the trial lock took.
+        let text = outcome.stdout_text().split_once('\n').expect("lines").1.to_owned();
+        outcome
+            .stdout_contains(&expected)
+            .stdout_contains("hint: repeat this on every master and replica\n")
+            .stdout_contains(&format!("ok    persistence  {a}, {b}, {c}: "))
+            .stdout_contains(&format!("{a}, {b}, {c} have no replica"))
+            .expect_status(1);
+        text
+    };
+    let all: Vec<_> = (0..20).map(findings).collect();
+    assert!(all.iter().all(|text| *text == all[0]), "{all:#?}");
+
+    let json = check(&cluster, &["--json", KEY]).stdout_text();
+    let objects = json.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let about_memory: Vec<_> = objects
+        .filter(|object| object["about"] == "memory")
+        .map(|object| [object["node"].clone(), object["verdict"].clone()])
+        .collect();
+    assert_eq!(about_memory, [[&*a, "ok"], [&*c, "ok"], [&*b, "warn"]]);
+}
+
+#[test]
+fn a_master_that_cannot_be_asked_gets_a_question_mark() {
+    let mut cluster = Cluster::start_with(0, &["--cluster-require-full-coverage", "no"]);
+    let (key, [a, b, c]) = (cluster.key_on(0), addresses(&cluster));
+    cluster.servers[1].redis.send(&["ACL", "SETUSER", "default", "-info"]);
+    cluster.servers[2].kill();
+    let unchecked = "eviction and persistence are not checked, because INFO failed";
+    check(&cluster, &[&key])
+        .stdout_contains(&format!("ok    memory       {a}: "))
+        .stdout_contains(&format!("?     server       {b}: {unchecked}: user 'default'"))
+        .stdout_contains(&format!("?     server       {c}: {unchecked}: connection refused\n"))
+        .expect_status(1);
+}
+
+#[test]
+fn without_the_list_of_masters_it_reports_on_the_master_of_the_lock_and_says_so() {
+    let cluster = Cluster::start(0);
+    let (key, [_, b, _]) = (cluster.key_on(1), addresses(&cluster));
+    let_evict(&cluster, 1);
+    cluster.send_to_all("ACL SETUSER default -cluster");
+    for _ in 0..5 {
+        check(&cluster, &[&key])
+            .stdout_contains(&format!("warn  memory       {b}: "))
+            .stdout_contains("the settings of the others are not checked\n")
+            .expect_status(1);
+    }
+}
