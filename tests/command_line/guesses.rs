@@ -63,18 +63,22 @@ fn a_url_may_name_a_family_of_addresses() {
 }
 
 #[test]
-fn the_name_of_a_missing_password_file_is_shown_only_if_its_directory_exists() {
+fn the_name_of_a_missing_password_file_is_shown_only_if_its_first_directory_exists() {
     let server = Server::start();
     fs::create_dir(server.dir().join("secrets")).expect("a directory");
     fs::write(server.dir().join("file"), "").expect("a file");
     let run = |options: &[&str]| sh(&server, options, "true").in_dir(server.dir()).finish();
     let long = "S3cret".repeat(50);
-    for password in ["ab/S3cretPw+x==", "/S3cretPw", "S3cretPw/", "file/S3cretPw", &long] {
+    for password in
+        ["ab/S3cretPw+x==", "/S3cretPw", "/S3cret/Pw", "S3cretPw/", "file/S3cretPw", &long]
+    {
         let outcome = run(&["--password-file", password]);
         outcome.check(!outcome.stderr_text().contains("S3cret"), "no password");
         outcome.stderr_contains("--password-file").expect_status(78);
     }
-    run(&["--password-file", "secrets/redis"]).stderr_contains("'secrets/redis'").expect_status(78);
+    for path in ["secrets/redis", "secrets/not-mounted/redis", "/etc/not-mounted/redis"] {
+        run(&["--password-file", path]).stderr_contains(&format!("'{path}'")).expect_status(78);
+    }
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn an_unreachable_redis_is_reported_in_one_line() {
         let text = outcome.stderr_text();
         outcome.check(text.lines().count() == 1, "one line");
         outcome.check(text.ends_with("; 'echo' was not run\n"), "a note that the job did not run");
-        let has_duration = text.contains(": connection refused for 1");
+        let has_duration = text.contains(": connection refused; kept trying for 1");
         outcome.check(has_duration == (options != ["-n"]), "the outage's duration, except with -n");
         refused(outcome, 69, &format!("cannot reach Redis at 127.0.0.1:{port}"));
     }

@@ -1,0 +1,98 @@
+//! Hints that are compared from their first word to their last, so that none ends too early or
+//! points the wrong way.
+
+use crate::support::cluster::Cluster;
+use crate::support::jobs::{KEY, sh, zone_at_three};
+use crate::support::{Outcome, Proxy, Run, Server};
+
+/// Asserts that the message has this one hint.
+#[track_caller]
+fn assert_hint(outcome: Outcome, hint: &str, status: i32) {
+    let text = outcome.stderr_text();
+    let hints: Vec<_> = text.lines().skip(1).collect();
+    outcome.check(hints == [format!("redlock-run:   hint: {hint}")], hint);
+    outcome.any_output().expect_status(status);
+}
+
+#[test]
+fn a_schedule_of_quartz() {
+    let outcome = sh(&Server::start(), &["--schedule", "0 18 ? * 2-6 *"], "true").finish();
+    let hint = "give only the five time fields, without seconds or year; write weekdays as names, \
+                because Quartz and EventBridge count Sunday as 1: their 2-6 is mon-fri";
+    assert_hint(outcome, hint, 64);
+}
+
+#[test]
+fn a_database_number_in_a_cluster() {
+    let cluster = Cluster::start(0);
+    let url = format!("{}/1", cluster.url(0));
+    for line in [&["-k", KEY, "true"][..], &["status"], &["status", KEY]] {
+        let outcome = Run::without_url(line).env("REDLOCK_RUN_URL", &url).finish();
+        // A cluster of Valkey 9 can have several databases, and calls this one out of range.
+        if outcome.code() == Some(78) {
+            let hint =
+                "database 1 does not exist; see 'databases' in redis.conf, or use database 0";
+            assert_hint(outcome, hint, 78);
+        } else {
+            assert_hint(
+                outcome,
+                "use database 0 instead of 1, because this cluster has no other",
+                77,
+            );
+        }
+    }
+}
+
+#[test]
+fn a_database_number_behind_a_proxy_without_select() {
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    proxy.refuse("SELECT", "ERR unknown command 'SELECT'");
+    let outcome = sh(&server, &["--url", &format!("{}?db=1", proxy.url())], "true").finish();
+    let hint = "if this server is a Sentinel, add --sentinel MASTER; otherwise use database 0 \
+                instead of 1, because this server refuses SELECT";
+    assert_hint(outcome, hint, 77);
+}
+
+#[test]
+fn a_crontab_line_with_a_percent_sign_that_is_pasted_into_a_terminal() {
+    let server = Server::start();
+    let run = |key, text| {
+        let line = ["-k", key, "--schedule", "0 3 * * *", "-c", text];
+        Run::on(&server, line).env("TZ", zone_at_three()).finish()
+    };
+    let (from_cron, pasted) = (": /backups/$(date +%F)", r": /backups/$(date +\%F)");
+    let hint = r"the commands differ only in the backslash of \%, which cron removes; keep it in the crontab, but write a plain % in a terminal";
+    for (key, first, second) in [("a", from_cron, pasted), ("b", pasted, from_cron)] {
+        run(key, first).any_output().expect_status(0);
+        assert_hint(run(key, second), hint, 78);
+    }
+    let another_line = run("a", r": /backups/$(date +\%H)");
+    another_line.stderr_contains("hint: give each crontab line a key of its own").expect_status(78);
+}
+
+#[test]
+fn persistence_on_a_server_without_a_config_file() {
+    let outcome = Run::on(&Server::start(), ["check"]).finish();
+    let text = outcome.stdout_text();
+    let lines = text.lines().skip_while(|line| !line.starts_with("warn  persistence")).skip(1);
+    let hints: Vec<_> = lines.map_while(|line| line.trim_start().strip_prefix("hint: ")).collect();
+    let expected = [
+        "do not begin with redis.conf or the server's command line, because Redis would then restart with no data or with old data",
+        "run CONFIG SET appendonly yes",
+        "wait until INFO persistence shows aof_enabled:1 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok",
+        "then CONFIG REWRITE",
+        r#"if Redis refuses CONFIG or REWRITE, as in a container, see "Change a setting" in docs/redis/setup.md"#,
+    ];
+    assert_eq!(hints, expected);
+    assert!(include_str!("../../docs/redis/setup.md").contains("\n## Change a setting\n"));
+    outcome.any_output().expect_status(1);
+}
+
+#[test]
+fn check_promises_no_second_that_appendfsync_does_not_keep() {
+    let server = Server::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
+    let fact =
+        "locks survive a restart, except for the writes that appendfsync has not yet saved\n";
+    Run::on(&server, ["check"]).finish().stdout_contains(fact).expect_status(0);
+}
