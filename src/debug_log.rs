@@ -12,9 +12,10 @@
 use crate::calendar::format_utc_with_millis;
 use crate::escape::quote;
 use crate::stderr::{describe_io_error, say};
-use crate::threads::{spawn_with_signals_blocked, threads_need_seccomp_filter};
+use crate::threads::spawn_with_signals_blocked;
 use log::{LevelFilter, Log, Metadata, Record};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::stat::{FileStat, fstat};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -48,6 +49,8 @@ struct DebugLog {
     /// The receiving end of the queue. The writing thread keeps this mutex locked while it runs.
     entries: Mutex<Receiver<LogQueueEntry>>,
     has_warned_of_failure: AtomicBool,
+    /// Whether [`close_unless_own_file`] has been called.
+    is_in_background: AtomicBool,
 }
 
 enum LogQueueEntry {
@@ -75,6 +78,7 @@ pub fn init() {
         queue,
         entries: Mutex::new(entries),
         has_warned_of_failure: AtomicBool::new(false),
+        is_in_background: AtomicBool::new(false),
     });
     if log::set_logger(log).is_ok() {
         log::set_max_level(LevelFilter::Debug);
@@ -94,24 +98,15 @@ pub fn start_writing() {
     });
 }
 
-/// Writes the queued log lines in a temporary thread, and waits for that thread to end, so that the
-/// process can still fork. Call this before a long sleep that precedes a fork.
-pub fn write_before_fork() {
-    // In some containers, starting a thread installs a seccomp filter (see `threads.rs`). The job
-    // would inherit that filter, so the lines stay in the queue there.
-    let Some(log) = DEBUG_LOG.get().filter(|_| !threads_need_seccomp_filter()) else { return };
-    let write_queued = || {
-        // If the log cannot be opened, the lines stay in the queue. The permanent writing thread
-        // reports the error later.
-        let (Ok(destination), Ok(entries)) = (LogDestination::open(&log.path), log.entries.lock())
-        else {
-            return;
-        };
-        entries.try_iter().for_each(|entry| drop(destination.write(&entry)));
-    };
-    if let Ok(thread) = spawn_with_signals_blocked("debug log", write_queued) {
-        let _ = thread.join();
-    }
+/// Writes the queued lines, and then closes the log unless it is a regular file of its own. A
+/// process calls this before it goes into the background. If that process kept a pipe open, the
+/// pipe's reader would wait until the process ends.
+pub fn close_unless_own_file() {
+    let Some(log) = DEBUG_LOG.get() else { return };
+    log.flush();
+    log.is_in_background.store(true, Ordering::SeqCst);
+    // The writing thread looks at the flag with each entry, so give it one.
+    let _ = log.queue.try_send(LogQueueEntry::Flush(sync_channel(1).0));
 }
 
 /// Waits up to half a second until all queued log lines are written. The program calls this just
@@ -147,11 +142,15 @@ impl Log for DebugLog {
 
 impl DebugLog {
     fn write_entries_for_ever(&self) {
-        let destination = LogDestination::open(&self.path)
+        let mut destination = LogDestination::open(&self.path)
             .inspect_err(|error| self.warn_once_of_write_failure(error))
             .ok();
+        let is_own_file = destination.as_ref().is_some_and(LogDestination::is_own_file);
         let Ok(entries) = self.entries.lock() else { return };
         for entry in entries.iter() {
+            if !is_own_file && self.is_in_background.load(Ordering::SeqCst) {
+                destination = None;
+            }
             if let Some(Err(error)) =
                 destination.as_ref().map(|destination| destination.write(&entry))
             {
@@ -183,6 +182,16 @@ impl LogDestination {
         }
         let flags = libc::O_NONBLOCK | libc::O_NOCTTY;
         File::options().append(true).create(true).custom_flags(flags).open(path).map(Self::File)
+    }
+
+    /// Whether this is a regular file, and not the one that has the caller's standard output or
+    /// standard error.
+    fn is_own_file(&self) -> bool {
+        let Self::File(file) = self else { return false };
+        let identity = |fd| fstat(fd).map(|file: FileStat| (file.st_dev, file.st_ino));
+        let (stdout, stderr) = (io::stdout(), io::stderr());
+        file.metadata().is_ok_and(|metadata| metadata.is_file())
+            && ![stdout.as_fd(), stderr.as_fd()].map(identity).contains(&identity(file.as_fd()))
     }
 
     fn fd(&self) -> BorrowedFd<'_> {

@@ -4,11 +4,11 @@ use super::names::LockNames;
 use super::redis_access::RedisAccess;
 use crate::child::{BackgroundProcess, WatchedProcess};
 use crate::cli::AcquireArgs;
-use crate::config;
 use crate::escape::quote;
 use crate::exit_status::{UserError, config_error, usage_error};
 use crate::lock::{HeldLock, LockOptions, keep_alive, release_unused_locks};
 use crate::stderr::flush;
+use crate::{config, debug_log};
 use anyhow::{Context, Result};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use std::ffi::OsStr;
@@ -78,6 +78,7 @@ impl KeepAlive {
         options: &LockOptions,
         held: &HeldLock,
     ) -> Result<()> {
+        debug_log::close_unless_own_file();
         flush();
         if let Err(error) = self.background.detach() {
             // `acquire` is about to fail, so the user's script will not call `release`. Release the

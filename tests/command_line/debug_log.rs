@@ -11,7 +11,7 @@ use nix::sys::stat::Mode;
 use crate::support::jobs::{KEY, SLEEPS, holding, sh};
 use crate::support::lease::await_renewal;
 use crate::support::wait::SOON;
-use crate::support::{Run, Server, dns, proc, wait_until};
+use crate::support::{Run, Server, dns, proc, skip, tools, wait_until};
 
 const VARIABLE: &str = "REDLOCK_RUN_DEBUG_LOG";
 
@@ -88,11 +88,62 @@ fn it_shows_a_slow_name_lookup() {
 }
 
 #[test]
-fn it_shows_the_sleep_of_splay_while_that_lasts() {
+fn it_shows_the_sleep_of_splay_and_how_the_run_ends() {
     let server = Server::start();
-    let options = ["--once-per", "1000d", "--splay", "250d"];
-    let _run = sh(&server, &options, "true").env(VARIABLE, log_of(&server)).spawn();
-    await_lines(&log_of(&server), &["because of --splay"]);
+    let options = ["-v", "--once-per", "1000d", "--splay", "250d"];
+    let mut run = sh(&server, &options, "true").env(VARIABLE, log_of(&server)).spawn();
+    run.wait_for_stderr("sleeping ");
+    run.signal(SIGTERM);
+    run.finish().any_output().expect_signal(SIGTERM);
+    sh(&server, &[], "exit 3").env(VARIABLE, log_of(&server)).finish().expect_status(3);
+    await_lines(
+        &log_of(&server),
+        &["because of --splay", "] ends with SIGTERM", "] ends with exit code 3"],
+    );
+}
+
+/// Nobody serves this FUSE mount, so each access to it hangs. It ends with its mount namespace.
+const ON_HUNG_FILE_SYSTEM: &str = r#"exec 3<>/dev/fuse && mkdir -p hung &&
+    mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung "$PWD/hung" && "$@" 3<&-"#;
+
+#[test]
+fn a_hung_file_system_does_not_keep_a_job_with_splay_from_starting() {
+    let server = Server::start();
+    let on_hung_file_system = |command: &[&str]| {
+        let line = [&["--mount", "sh", "-c", ON_HUNG_FILE_SYSTEM, "sh"], command].concat();
+        Run::of("unshare", line).in_dir(server.dir()).env("REDLOCK_RUN_URL", server.url())
+    };
+    if tools::find("unshare").is_none() {
+        return;
+    }
+    if on_hung_file_system(&["true"]).finish().code() != Some(0) {
+        return skip("FUSE cannot be mounted here");
+    }
+    let line = ["redlock-run", "-k", KEY, "--once-per", "1h", "--splay", "200ms", "echo", "ran"];
+    let outcome = on_hung_file_system(&line).env(VARIABLE, "hung/debug.log").finish();
+    outcome.stdout("ran\n").stderr_contains("cannot write the debug log").expect_status(0);
+}
+
+#[test]
+fn the_background_process_of_keep_alive_keeps_no_pipe_open_for_it() {
+    let server = Server::start();
+    for log in ["/dev/fd/2", "/dev/stdout", "/dev/stderr", "/dev/fd/7"] {
+        let line = "redlock-run acquire --keep-alive --ttl 1h job 2>&1 7>&1 | cat";
+        let run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
+        let mut run = run.env(VARIABLE, log).spawn();
+        wait_until("the pipeline has ended", SOON, || run.status().is_some());
+        assert!(server.redis.exists(KEY) && run.stdout_so_far().contains("reply 'taken'"), "{log}");
+        drop(run);
+        server.redis.send(&["DEL", KEY]);
+    }
+}
+
+#[test]
+fn the_background_process_of_keep_alive_goes_on_writing_to_a_file() {
+    let server = Server::start();
+    let acquire = Run::on(&server, ["acquire", "--keep-alive", "--ttl", "1h", KEY]);
+    let _run = acquire.env("REDLOCK_RUN_TTL", "3s").env(VARIABLE, log_of(&server)).spawn();
+    await_lines(&log_of(&server), &["reply 'taken'", "the lock is ours", "the lock is ours"]);
 }
 
 #[test]
