@@ -9,7 +9,7 @@ use crate::support::bash::Bash;
 use crate::support::cluster::Cluster;
 use crate::support::jobs::{holding, write_executable, zone_at_three};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Outcome, Run, Running, Server, skip, wait_until};
+use crate::support::{JobDir, Outcome, Run, Running, Server, past, skip, wait_until};
 use Does::{Fails, Runs, Skips, Waits};
 
 #[derive(Clone, Copy, Debug)]
@@ -371,4 +371,92 @@ fn on_a_terminal_it_says_how_to_try_once_per() {
     let (typed, as_in_cron) = (bash.run(line), bash.run(&format!("{line} </dev/null")));
     assert!(typed.contains("add </dev/null") && !typed.contains("runs now"), "{typed}");
     assert!(as_in_cron.contains("no run has completed this tick"), "{as_in_cron}");
+}
+
+#[test]
+fn a_script_whose_interpreter_env_does_not_find() {
+    let scene = Scene::new(1);
+    let script = |text: &str| write_executable(&scene.dir.path().join("job"), text, 0o755);
+    for (text, hint) in [
+        (
+            "#!/usr/bin/env sh\r\n",
+            "the script has Windows line ends (CRLF); convert it with dos2unix",
+        ),
+        ("#! /usr/bin/env  no-such-shell \n", "its #! line names 'no-such-shell'"),
+        ("#!/usr/bin/env sh -e\n", "its #! line names 'sh …'"),
+    ] {
+        script(text);
+        let outcome = scene.dry_run("-k job ./job").stderr_contains(&format!("hint: {hint}\n"));
+        outcome.any_output().expect_status(127);
+        scene.run("-k job ./job").finish().any_output().expect_status(127);
+    }
+    script("#!/usr/bin/env sh \necho yes >ran\n");
+    scene.compare("-k job ./job", Runs, "is free");
+    for (text, note) in [("#!/usr/bin/env -S sh -e\n", false), ("#!/bin/sh -e\r\n", true)] {
+        script(text);
+        let outcome = scene.dry_run("-k job ./job");
+        outcome.check(outcome.stdout_text().contains("Windows line ends") == note, text);
+        outcome.stdout_contains("would run").expect_status(0);
+    }
+}
+
+#[test]
+fn it_warns_of_an_expired_token_where_the_run_does() {
+    let mut scene = Scene::new(1);
+    let token = scene.prepare("acquire --ttl 1s other");
+    wait_until("the lock expires", SOON, || !scene.servers[0].redis.exists("other"));
+    scene.variables.push(("REDLOCK_RUN_HELD", token));
+    scene.dry_run("-k job ./job").stdout_contains("would run").stderr("").expect_status(0);
+    scene.variables.push(("CI", "true".into()));
+    scene
+        .dry_run("-k job ./job")
+        .stderr_contains("the token in REDLOCK_RUN_HELD expired at ")
+        .stderr_contains("; this run would take lock 'job' itself\n")
+        .stdout_contains("would run")
+        .expect_status(0);
+}
+
+#[test]
+fn it_warns_of_a_changed_schedule_where_the_run_does() {
+    let scene = Scene::new(1);
+    scene.prepare("-k job --schedule @yearly ./job");
+    past::pass(&scene.servers[0], "job", 2 * 24 * 60);
+    let line = "-v -k job --schedule NIGHTLY ./job";
+    let dry = scene.dry_run(line).stdout_contains("would run");
+    dry.stderr_contains("the schedule of lock 'job' would change from '@yearly'").expect_status(0);
+    let real = scene.run(line).finish();
+    real.stderr_contains("the schedule of lock 'job' changes from '@yearly'").expect_status(0);
+}
+
+#[test]
+fn it_warns_a_person_that_a_pipe_and_a_redirection_are_outside_the_lock() {
+    let server = Server::start();
+    let mut bash = Bash::start(&server);
+    for (rest, warns) in
+        [("| cat", true), (">out", true), ("", false), ("</dev/null", false), ("2>&1 | cat", false)]
+    {
+        let shown = bash.run(&format!("redlock-run --dry-run -k job -- true {rest}"));
+        assert_eq!(shown.contains("| and > are outside the lock"), warns, "{rest}: {shown}");
+    }
+    assert_eq!(bash.run("redlock-run -k job -- true | cat"), "");
+}
+
+#[test]
+fn it_shows_the_text_of_c_only_to_a_person_and_without_a_password() {
+    let server = Server::start();
+    let mut bash = Bash::start(&server);
+    let line = r#"redlock-run --dry-run -k job -c 'curl http://h/a; psql pg://u:S3cret@h -c "kind = 'debug'"'"#;
+    let shown = bash.run(line);
+    let text = "\nCommand: curl http://h/a; psql pg://u:…@h -c \"kind = debug\"\r\n";
+    assert!(shown.contains(text), "{shown}");
+    for hidden in [
+        format!("{line} </dev/null"),
+        format!("{line} | cat"),
+        format!("{line} 2>/dev/null"),
+        format!("CI=true {line}"),
+        "redlock-run --dry-run -k job -- sh -c psql".to_owned(),
+    ] {
+        let shown = bash.run(&hidden);
+        assert!(shown.contains("would run") && !shown.contains("psql"), "{hidden}: {shown}");
+    }
 }
