@@ -63,7 +63,9 @@ fn failed_lists_the_locks_whose_last_run_failed() {
     assert_eq!(line_starts, ["bad: last run exit 3", "worse: last run died of SIGSEGV"]);
     failed().any_output().expect_status(1);
     status(&server, &["--failed", "good"]).expect_status(0);
-    status(&server, &["--failed", "god"]).stdout("god: no run is known\n").expect_status(1);
+    for options in [&["--failed", "god"][..], &["--failed", "--overdue", "god"]] {
+        status(&server, options).stdout("god: no run is known\n").expect_status(1);
+    }
     run("bad", "true").expect_status(0);
     run("worse", "true").expect_status(0);
     failed().expect_status(0);
