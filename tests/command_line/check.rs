@@ -76,7 +76,7 @@ fn one_dead_node_of_three_warns_and_a_duplicate_node_exits_78() {
     let on = |urls: &str| Run::without_url(["check"]).env("REDLOCK_RUN_URL", urls).finish();
     on(&urls)
         .stdout_contains("127.0.0.1:1: connection refused")
-        .stdout_contains("2 of 3 nodes can hold a lock, 2 are needed")
+        .stdout_contains("2 of 3 servers can hold a lock, 2 are needed")
         .expect_status(1);
     let twice = format!(
         "{0} {1} {2}",

@@ -85,3 +85,7 @@ mod usage_mistakes;
 mod values;
 /// What a waiting run says in a container or under systemd.
 mod waiting_in_logs;
+/// What a person at a terminal sees of a wait, and of a failing server.
+mod waiting_on_terminal;
+/// Hints that are compared from their first word to their last.
+mod whole_hints;

@@ -119,7 +119,7 @@ echo "$TICK" >>completed
 fn assert_quiet(outcome: &Outcome) {
     // A run that has won only two of three nodes cannot renew when one of them is killed, and must
     // say so.
-    if outcome.stderr_text().contains("too few nodes answer")
+    if outcome.stderr_text().contains("too few servers answer")
         && outcome.stderr_text().contains("refused")
     {
         return outcome.check(matches!(outcome.code(), Some(0 | 79)), "0 (done) or 79 (lock lost)");

@@ -74,8 +74,7 @@ fn it_waits_for_a_running_job_and_its_length_counts_from_the_end_of_that() {
     let mut earlier = sh(&server, &["-q"], "echo ran").spawn();
     wait_until("a run waits", SOON, || server.waiters() > 0);
     let mut pause = Run::on(&server, ["pause", "--for", "2s", KEY, "idle"]).spawn();
-    pause.wait_for_stderr("2 jobs are paused until ");
-    pause.wait_for_stderr("; waiting for job (running ");
+    pause.wait_for_stderr(": pausing 2 jobs for 2s; waiting for job (running ");
     // Longer than the pause, and than what is granted at a time while it waits.
     pause.keeps_running(Duration::from_millis(3500));
     run(&server, "-nq -k idle true").expect_status(75);

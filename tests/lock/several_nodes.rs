@@ -151,7 +151,7 @@ fn too_few_nodes_exit_69_and_report_each_nodes_error() {
     let (refused, silent) = (servers[1].port(), servers[2].port());
     let outcome = run_on(&all_urls, &["-n", "--command-timeout", "500ms"], "echo ran").finish();
     outcome
-        .stderr_contains("only 1 of 3 nodes granted lock 'job', 2 needed; ")
+        .stderr_contains("only 1 of 3 servers granted lock 'job', 2 needed; ")
         .stderr_contains(&format!("127.0.0.1:{refused}: connection refused"))
         .stderr_contains(&format!("127.0.0.1:{silent}: timed out after 500ms"))
         .expect_status(69);
@@ -284,7 +284,7 @@ fn status_reports_the_state_of_the_majority() {
     run.job();
     status().finish().stdout_contains("held").expect_status(0);
     servers[1..].iter().for_each(Server::pause);
-    status().finish().stderr_contains("too few nodes answer").expect_status(69);
+    status().finish().stderr_contains("too few servers answer").expect_status(69);
 }
 
 /// Redis reads only the first 16 KiB from a client that has gone. If those end between an attempt
