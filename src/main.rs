@@ -1,7 +1,6 @@
 //! The entry point, which only calls the library. `child/inherited.rs` explains why it bypasses
 //! Rust's `main`.
 #![no_main]
-#![deny(unsafe_code)]
 
 #[cfg(not(target_os = "linux"))]
 compile_error!(
@@ -9,7 +8,6 @@ compile_error!(
 );
 
 #[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "the C library calls it with raw arguments")]
 #[unsafe(no_mangle)]
 extern "C" fn main(argc: i32, argv: *mut *mut std::ffi::c_char) -> i32 {
     // SAFETY: the C library has passed `argc` and `argv`.

@@ -46,7 +46,7 @@ fn it_tells_of_a_wait_for_a_busy_lock_a_renewal_a_signal_and_the_end() {
     run.finish().any_output().expect_signal(SIGTERM);
     await_lines(
         &log_of(&server),
-        &["received SIGTERM", "Over(", "script release_and_record", "ends with"],
+        &["received SIGTERM", " was killed by SIGTERM", "script release_and_record", "ends with"],
     );
     let text = fs::read_to_string(log_of(&server)).expect("the log");
     for line in text.lines() {

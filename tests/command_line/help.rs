@@ -67,7 +67,8 @@ fn the_help_the_manual_page_and_guarantees_describe_the_end_of_a_job_alike() {
     assert!(help.starts_with("Run a command"), "{help}");
     let (_, section) = help.split_once("How a job ends:").expect("the section");
     let (section, _) = section.split_once("Subcommands,").expect("the next section");
-    let documents = [printed(&["man"]), include_str!("../../docs/design/guarantees.md").to_owned()];
+    let documents =
+        [include_str!("../../man/redlock-run.1"), include_str!("../../docs/design/guarantees.md")];
     for paragraph in section.trim().split("\n\n").map(words) {
         assert!(documents.iter().all(|text| words(text).contains(&paragraph)), "{paragraph}");
     }

@@ -71,3 +71,15 @@ fn an_outdated_step_is_skipped_only_while_a_majority_has_its_token() {
     }
     step().stderr_contains("not held with this token").expect_status(79);
 }
+
+/// The guide offers this as the way to hold a lock for longer than `acquire` has asked for.
+#[test]
+fn a_step_with_a_longer_ttl_extends_the_lock() {
+    let servers = [Server::start()];
+    for (key, options) in [("plain", ""), ("renewed", "--keep-alive ")] {
+        let token = acquire(&servers, &format!("{options}{key}"));
+        run(&servers, &format!("--token {token} --ttl 2h -k {key} true")).finish().expect_status(0);
+        assert!(servers[0].redis.pttl(key) > 119 * 60_000);
+        run(&servers, &format!("release --token {token} {key}")).finish().expect_status(0);
+    }
+}

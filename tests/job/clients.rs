@@ -43,6 +43,17 @@ fn stop_says_so_too_and_keeps_its_exit_code() {
 }
 
 #[test]
+fn a_dry_run_says_so_too() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    let outcome = run_of(&server, &dir, &["--dry-run"], "ssh", "true").finish();
+    outcome
+        .stdout_contains("would run")
+        .stderr_contains(WARNING)
+        .stderr_contains("on the other host")
+        .expect_status(0);
+}
+
+#[test]
 fn a_run_that_reports_nothing_else_stays_silent() {
     let (server, dir) = (Server::start(), JobDir::new());
     run_of(&server, &dir, &[], "docker", "false").finish().stdout_contains("\n").expect_status(1);

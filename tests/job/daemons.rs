@@ -77,9 +77,10 @@ fn a_double_forked_daemon_survives_although_its_first_half_is_a_zombie() {
 #[test]
 fn a_service_that_the_trap_starts_again_survives() {
     for start in [format!("setsid {BYSTANDER} &"), format!("setsid sh -c \"{BYSTANDER} &\";")] {
-        let idles = "while :; do tail -f /dev/null & wait; done";
         // The trap also ends the idle process, which ignores INT.
-        let script = format!("trap 'kill $!; {start} exit 1' INT TERM; echo >ready; {idles}");
+        let script = format!(
+            "trap 'kill -9 $!; {start} exit 1' INT TERM; tail -f /dev/null & echo >ready; wait"
+        );
         assert_daemon_survives(&script, 0);
     }
 }
