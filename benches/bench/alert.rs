@@ -8,15 +8,16 @@ use crate::table::quantile;
 
 const TICK: &str = "--schedule @yearly true";
 
-/// Each history is that of one run and 64 further ones. The last member is the exit code of the
-/// alert.
-const HISTORIES: [(&str, &str, &str, i32); 6] = [
-    ("healthy jobs", "true", "true", 0),
-    ("jobs that were run by hand", TICK, "true", 0),
-    ("failing jobs", TICK, "false", 1),
-    ("jobs without a success", "false", "false", 1),
-    ("daemons that crash at once", "true", "--standby false", 1),
-    ("daemons that quit at once", "--standby true", "--standby true", 1),
+/// Each history is that of a first run, 64 equal ones, and a last one. The last member is the exit
+/// code of the alert.
+const HISTORIES: [(&str, [&str; 3], i32); 7] = [
+    ("healthy jobs", ["true"; 3], 0),
+    ("healthy jobs with --schedule", ["true", "true", TICK], 0),
+    ("jobs that were run by hand", [TICK, "true", "true"], 0),
+    ("failing jobs", [TICK, "false", "false"], 1),
+    ("jobs without a success", ["false"; 3], 1),
+    ("daemons that crash at once", ["true", "--standby false", "--standby false"], 1),
+    ("daemons that quit at once", ["--standby true"; 3], 1),
 ];
 
 /// Each figure is the median of so many alerts.
@@ -36,9 +37,9 @@ pub(crate) fn show(server: &Server, rounds: usize) {
         println!("{label:28}{}", cells.concat());
     };
     row("", programs.iter().map(name).collect());
-    for (label, first, then, status) in HISTORIES {
+    for (label, [first, then, last], status) in HISTORIES {
         server.ask("FLUSHALL");
-        for line in [first].into_iter().chain([then; 64]) {
+        for line in [first].into_iter().chain([then; 64]).chain([last]) {
             run(&ours, &format!("-qk model {line}"));
         }
         copy_model(server, jobs);
