@@ -10,7 +10,7 @@ use crate::protocol::{KeyState, RecordsToRead, RunsToRead};
 /// Selects only a lock's own key for reading, without its side keys. This is enough to learn who
 /// holds the lock.
 pub(super) const READ_HOLDER_ONLY: RecordsToRead<'static> =
-    RecordsToRead { side_keys: &[], runs: RunsToRead::Newest };
+    RecordsToRead { side_keys: &[], runs: RunsToRead::ForMonitoring };
 
 /// A key, with its state or with the reason why that is unknown.
 pub(super) struct LockReadResult {
