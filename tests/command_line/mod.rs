@@ -59,6 +59,8 @@ mod man_page;
 mod option_pairs;
 /// What is printed and what is not.
 mod output;
+/// The alert and the metrics on random histories, compared with a released program.
+mod same_verdicts;
 /// How real crontabs write a schedule.
 mod schedule_spelling;
 /// No message shows a secret.
