@@ -7,6 +7,12 @@ use crate::rules::history::{History, Kind};
 use redlock_run::clock::BootTime;
 use std::time::Duration;
 
+/// For so long after its refusal, a waiter holds back the others.
+const HOLDS_BACK_OTHERS: Duration = Duration::from_millis(700);
+
+/// Redis rounds an expiry to milliseconds.
+const ROUNDING: Duration = Duration::from_millis(2);
+
 /// The case that the manual admits, or what has gone wrong.
 type Explanation = Result<Excuse, &'static str>;
 
@@ -41,7 +47,7 @@ impl Loss {
         let revives =
             |it: &Restart| granted < it.at && it.holders.contains(&history.holds[&new_owner].token);
         if self.restarts_in(since, self.granted(history, new)).any(revives) {
-            return Some(Ok(Excuse::SnapshotRevives));
+            return Some(Ok(Excuse::JoinsRevivedLock));
         }
         let first_loss = self.restarts_in(since, granted).next()?;
         if [owner, new_owner].iter().any(|id| history.holds[id].kind == Kind::Pause) {
@@ -52,7 +58,9 @@ impl Loss {
         let restart = self.restarts_in(since, at).next_back().unwrap_or(first_loss);
         let takeover = Takeover { loss: self, history, old, owner, taker, at, restart };
         Some(match takeover.after_a_delay(since).unwrap_or_else(|| takeover.without_a_delay()) {
-            Ok(Excuse::Newcomer) if taker != new_owner && takeover.knows(new_owner, granted) => {
+            Ok(Excuse::Newcomer | Excuse::WaiterGone)
+                if taker != new_owner && takeover.knows(new_owner, granted) =>
+            {
                 Ok(Excuse::AnotherRunFirst)
             }
             explanation => explanation,
@@ -70,12 +78,11 @@ impl Takeover<'_> {
         };
         let mut delays = self.loss.delays.iter().filter(is_for_old);
         let first = delays.clone().next()?;
-        // Redis rounds an expiry to milliseconds.
-        let has_waited = first.from + LONGEST_DELAY <= self.at + Duration::from_millis(2);
+        let has_waited = first.from + LONGEST_DELAY <= self.at + ROUNDING;
         Some(match delays.next_back()?.end {
             End::Force => Ok(Excuse::Forced),
             End::Release if self.has_outer_run_ended() => Ok(Excuse::NestedRun),
-            _ if has_waited && self.loss.cut_off.contains(&self.old) => Ok(Excuse::HolderCutOff),
+            _ if has_waited && self.was_holder_cut_off(since) => Ok(Excuse::HolderCutOff),
             End::Expiry if !self.history.holds[&self.old].has_job() => Ok(Excuse::NoStep),
             End::Expiry if has_waited => Err("the holder has not noticed its loss"),
             End::Expiry => Err("the lock delay has expired too early"),
@@ -93,27 +100,35 @@ impl Takeover<'_> {
             Ok(Excuse::RecentSnapshot)
         } else if !is_informed && self.informed_waiters_that_asked_first().next().is_none() {
             Ok(Excuse::Newcomer)
+        } else if !is_informed && self.waiters_that_could_store_a_delay().next().is_none() {
+            Ok(Excuse::WaiterGone)
         } else if owner.has_job() && self.has_outer_run_ended() {
             Ok(Excuse::NestedRun)
         } else if is_informed {
             Err("it has stored no lock delay")
-        } else if self
-            .informed_waiters_that_asked_first()
-            .all(|refusal| self.was_disturbed_after(refusal))
-        {
+        } else if self.waiters_that_could_store_a_delay().all(|it| self.was_held_up_after(it)) {
             Ok(Excuse::WaiterCutOff)
         } else {
             Err("a newcomer has passed a waiter that asked first")
         }
     }
 
-    /// Whether a fault has hit a message of the waiter between its `refusal` and the takeover.
-    fn was_disturbed_after(&self, refusal: &RefusedAttempt) -> bool {
+    /// Whether a fault has hit a message of the waiter after its `refusal`, and the takeover came
+    /// only when that refusal no longer held back others.
+    fn was_held_up_after(&self, refusal: &RefusedAttempt) -> bool {
         let meanwhile = refusal.at..=self.at;
-        self.loss
-            .disturbed
-            .iter()
-            .any(|(process, at)| *process == refusal.process && meanwhile.contains(at))
+        let is_hit = |(process, at): &(ProcessId, BootTime)| {
+            *process == refusal.process && meanwhile.contains(at)
+        };
+        self.loss.disturbed.iter().any(is_hit)
+            && refusal.at + HOLDS_BACK_OTHERS <= self.at + ROUNDING
+    }
+
+    /// Whether the old holder was cut off between the first loss `since` its grant and the takeover.
+    fn was_holder_cut_off(&self, since: BootTime) -> bool {
+        let first_loss = self.loss.restarts_in(since, self.at).next().unwrap_or(self.restart);
+        let meanwhile = first_loss.at..=self.at;
+        self.loss.cut_off.iter().any(|(process, at)| *process == self.old && meanwhile.contains(at))
     }
 
     fn has_outer_run_ended(&self) -> bool {
@@ -127,8 +142,19 @@ impl Takeover<'_> {
             .any(|holder| self.loss.has_shown(self.history, process, *holder, time))
     }
 
-    /// A waiter that has given up since does not count, nor does a run with `--token`, which never
-    /// waits.
+    /// The refusals after which an informed waiter should have stored a delay. That is not so if
+    /// the reply was lost, if the waiter's host has died, or if it has given up after its `--wait`.
+    fn waiters_that_could_store_a_delay(&self) -> impl Iterator<Item = &RefusedAttempt> {
+        self.informed_waiters_that_asked_first().filter(|refusal| {
+            let call = &self.history.calls[&refusal.process];
+            let ended = kernel().processes[refusal.process].ended;
+            let is_gone =
+                ended <= self.at && (call.status.is_none() || call.end_of_wait() <= ended);
+            refusal.has_reached_client && !is_gone
+        })
+    }
+
+    /// A run with `--token` does not count, because it never waits.
     fn informed_waiters_that_asked_first(&self) -> impl Iterator<Item = &RefusedAttempt> {
         let after_the_loss =
             || self.loss.refusals.iter().filter(|refusal| refusal.at >= self.restart.at);
@@ -136,8 +162,6 @@ impl Takeover<'_> {
         let taker_asked = of_taker.map_or(self.at, |refusal| refusal.at.min(self.at));
         after_the_loss().filter(move |refusal| {
             refusal.at < taker_asked
-                && refusal.has_reached_client
-                && kernel().processes[refusal.process].ended > self.at
                 && self.knows(refusal.process, self.restart.at)
                 && !self.history.calls[&refusal.process].line.contains("--token")
         })
