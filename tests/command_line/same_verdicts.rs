@@ -58,7 +58,7 @@ fn verdicts(program: &Path, servers: &[Server]) -> Verdicts {
 
 /// The verdicts that only one of the programs gives for a lock. The old program is asked before and
 /// after ours, because a verdict may change with time, as when a daemon has been down for a minute.
-fn differences<'a>([before, ours, after]: [&'a BTreeSet<String>; 3]) -> Vec<&'a String> {
+fn differences([before, ours, after]: [&BTreeSet<String>; 3]) -> Vec<&String> {
     let added = ours.difference(before).filter(|verdict| !after.contains(*verdict));
     added.chain(before.intersection(after).filter(|verdict| !ours.contains(*verdict))).collect()
 }
