@@ -12,13 +12,16 @@ env:
 
 jobs:
   packages:
-    runs-on: ubuntu-latest
+    # The program contains this system's C library. That of later images needs x86-64-v3, which `make dist` refuses.
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v7
         with:
           # scripts/version compares the tag with the commit before it.
           fetch-depth: 0
+          # The token can write to the repository, and the build runs code of other projects.
+          persist-credentials: false
       # It installs the compilers for ARM64.
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
