@@ -2,7 +2,8 @@ Name: redlock-run
 Version: @VERSION@
 Release: 1
 Summary: @SUMMARY@
-License: Apache-2.0 OR MIT
+# The C library is linked statically. THIRD-PARTY-NOTICES has its licence, and those of the Rust crates.
+License: (Apache-2.0 OR MIT) AND LGPL-2.1-or-later
 Recommends: ca-certificates
 # One file that runs on any Linux, and examples that nobody has to run.
 AutoReqProv: no

@@ -99,6 +99,88 @@ fn the_notices_have_the_licence_of_each_library_in_the_program() {
     );
 }
 
+#[test]
+fn the_notices_name_the_package_of_the_c_library_with_its_full_version() {
+    let dir = pack("");
+    let query = in_shell(&dir, "dpkg-query --show --showformat '${Version}' libc6-dev:amd64");
+    if query.code() != Some(0) {
+        return crate::support::skip("the C library is not that of a Debian for x86-64");
+    }
+    let line = format!("\nPackage: libc6-dev {} of ", query.stdout_text());
+    assert!(dir.read("image/amd64/THIRD-PARTY-NOTICES").contains(&line), "{line}");
+}
+
+#[test]
+fn the_rpm_package_names_the_licence_of_the_c_library() {
+    if tools::find("rpmbuild").is_none() {
+        return;
+    }
+    in_shell(&pack("rpm"), "rpm -qp --queryformat '%{LICENSE}' dist/*.rpm")
+        .stdout("(Apache-2.0 OR MIT) AND LGPL-2.1-or-later")
+        .expect_status(0);
+}
+
+/// The Dockerfile's `COPY` is a word of the shell too.
+#[test]
+fn the_image_gets_the_program_of_its_processor_or_none() {
+    let text = |file| fs::read_to_string(Path::new(REPO_ROOT).join(file)).expect("a file");
+    let dockerfile = text("Dockerfile");
+    let after = |start| dockerfile.lines().find_map(|line| line.strip_prefix(start));
+    let default = after("ARG PROCESSOR=").expect("the argument");
+    let (source, _) = after("COPY target/").and_then(|rest| rest.split_once(' ')).expect("COPY");
+    let dir = pack("");
+    for (arguments, is_for_x86_64) in [
+        ("TARGETARCH=amd64", true),
+        ("PROCESSOR=amd64", true),
+        ("TARGETARCH=arm64 PROCESSOR=amd64", false),
+        ("", false),
+    ] {
+        let line = format!("PROCESSOR={default} {arguments}; ls {source}; {source}redlock-run");
+        let outcome = in_shell(&dir, &line);
+        let expected =
+            if is_for_x86_64 { "THIRD-PARTY-NOTICES\nredlock-run\npacked\n" } else { "" };
+        outcome.stdout(expected).any_output().expect_status(if is_for_x86_64 { 0 } else { 2 });
+    }
+    // The builders of Debian 12 ignore an exception with a wildcard in a directory.
+    assert!(text(".dockerignore").ends_with("\n!target/image\n"));
+}
+
+/// Runs `make TARGET` with a C library that is marked for the x86-64 `level`, and with a cargo that
+/// only says "building" and fails.
+fn make_with_a_c_library_for(level: &str, target: &str) -> Option<Outcome> {
+    let (cc, dir) = (tools::find("cc")?, JobDir::new());
+    let mark = format!("cc -r -nostdlib -Wl,--fatal-warnings,-z,{level} -o crt1.o -x c /dev/null");
+    if in_shell(&dir, &mark).code() != Some(0) {
+        crate::support::skip("the linker cannot mark a file for a level of x86-64");
+        return None;
+    }
+    let put = |name, line: &str| {
+        write_executable(&dir.path().join(name), &format!("#!/bin/sh\n{line}\n"), 0o755);
+    };
+    put("cc", &format!("exec {} -B {} \"$@\"", cc.display(), dir.path().display()));
+    put("cargo", "echo building; exit 1");
+    let checkout = shell_word(REPO_ROOT.as_bytes());
+    Some(in_shell(&dir, &format!("PATH=$PWD:$PATH make --silent -C {checkout} {target}")))
+}
+
+/// The program would die of SIGILL on an older CPU.
+#[test]
+fn make_dist_refuses_a_c_library_for_newer_cpus_and_other_builds_warn() {
+    for (level, target, is_reported, builds) in [
+        ("x86-64-v3", "dist", true, false),
+        ("x86-64-v2", "dist", true, false),
+        ("x86-64-baseline", "dist", false, true),
+        ("x86-64-v3", "build", true, true),
+        ("x86-64-v3", "deb", true, true),
+    ] {
+        let Some(outcome) = make_with_a_c_library_for(level, target) else { return };
+        let said = outcome.stderr_text();
+        outcome.check(said.contains("check-libc") == is_reported, "a report for newer CPUs only");
+        outcome.check(said.contains(&format!("built for {level}")) == is_reported, "the level");
+        outcome.stdout(if builds { "building\n" } else { "" }).any_output().expect_status(2);
+    }
+}
+
 /// With a packaged `/etc/redlock-run.conf`, dpkg would prompt users who created that file before
 /// installing.
 #[test]
