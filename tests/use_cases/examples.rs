@@ -10,7 +10,7 @@ use nix::sys::signal::Signal::SIGTERM;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Run, Server, tools, wait_until};
+use crate::support::{JobDir, Run, Server, slow_tests_are_wanted, tools, wait_until};
 
 pub(super) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
@@ -77,9 +77,11 @@ fn a_cronjob_in_two_clusters_runs_once() {
 }
 
 #[test]
-fn the_daemon_of_the_unit_and_of_the_deployment_hands_over() {
-    let in_a_pod = text_after("standby/deployment.yml", "command: [").replace([',', ']'], "");
-    for line in [text_after("standby/beat.service", "ExecStart="), in_a_pod] {
+fn the_daemon_of_the_unit_the_deployment_and_the_compose_file_hands_over() {
+    let in_a_pod = text_after("standby/deployment.yml", "command: [");
+    let in_compose = format!("redlock-run, {}", text_after("docker/compose.yml", "[redlock-run,"));
+    for line in [text_after("standby/beat.service", "ExecStart="), in_a_pod, in_compose] {
+        let line = line.replace([',', ']'], "");
         let (server, dir) = (Server::start(), JobDir::new());
         write_executable(&dir.path().join("celery"), "#!/bin/sh\necho $$; exec sleep 600\n", 0o755);
         let line = line.replace(" celery ", " ./celery ");
@@ -169,6 +171,23 @@ fn containers_migrate_one_at_a_time_and_all_start() {
 }
 
 #[test]
+fn slow_the_application_of_the_compose_file_starts_although_redis_is_late() {
+    if !slow_tests_are_wanted() {
+        return;
+    }
+    let (mut server, dir) = (Server::start(), JobDir::new());
+    server.kill();
+    write_executable(&dir.path().join("migrate"), "#!/bin/sh\n", 0o755);
+    let run = Run::of(example("docker/entrypoint"), ["echo", "started"])
+        .env("REDLOCK_RUN_WAIT", text_after("docker/compose.yml", "REDLOCK_RUN_WAIT:"));
+    let mut container = run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path()).spawn();
+    // Without the variable, it gives up after ten seconds.
+    container.keeps_running(Duration::from_secs(12));
+    server.start_again();
+    container.finish().stdout("started\n").any_output().expect_status(0);
+}
+
+#[test]
 fn a_worker_pauses_after_a_task_that_failed() {
     if tools::find("redis-cli").is_none() {
         return;
@@ -246,5 +265,7 @@ fn systemd_accepts_the_units() {
     let units = units.map(|(_, name)| dir.path().join(name));
     let output = Command::new("systemd-analyze").args(["verify", "--man=no"]).args(units).output();
     let output = output.expect("systemd-analyze");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let said = String::from_utf8_lossy(&output.stderr);
+    // A misspelt setting is only a warning, which names its file.
+    assert!(output.status.success() && !said.contains(&*dir.path().to_string_lossy()), "{said}");
 }

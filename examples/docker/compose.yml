@@ -1,0 +1,36 @@
+# An application that migrates its database when it starts, and a daemon that runs on one host at a time.
+services:
+  app: &shop
+    image: registry.example.com/shop
+    entrypoint: [./entrypoint, ./application]
+    # These add the host's redlock-run, its settings and its time zone to any image. The Redis URL must work from inside
+    # the container. Restart the container after an upgrade of redlock-run, and after a change of its settings.
+    volumes:
+      - /usr/bin/redlock-run:/usr/local/bin/redlock-run:ro
+      - /etc/redlock-run.conf:/etc/redlock-run.conf:ro
+      - /etc/localtime:/etc/localtime:ro
+    environment:
+      # Without this, a run waits only ten seconds for a Redis that starts late.
+      REDLOCK_RUN_WAIT: 5m
+    # Compose then stops Redis last, so that the locks can be released.
+    depends_on: [redis]
+    # redlock-run exits whenever its daemon ends. After the restart, this container stands by.
+    restart: unless-stopped
+    # By default Docker kills the container 10 s after TERM, and its lock then has to expire.
+    stop_grace_period: 90s
+
+  beat:
+    <<: *shop
+    entrypoint: [redlock-run, --standby, --signal-main, --key, beat, --, celery, --app, shop, beat]
+
+  # The containers above reach this server as redis://redis. All hosts must use the same Redis, so on the other hosts
+  # remove this service and depends_on.
+  redis:
+    image: redis:7
+    command: [redis-server, --appendonly, "yes"]
+    volumes:
+      - redis:/data
+    restart: unless-stopped
+
+volumes:
+  redis:
