@@ -22,7 +22,7 @@ use crate::support::{JobDir, Outcome, Run, Server, tools};
 const HOME: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Other programs that the commands call. Each is replaced by a stub that logs the call.
-const STUBS: [&str; 24] = [
+const STUBS: [&str; 23] = [
     "bin/redis-server",
     "bin/chgrp",
     "bin/chmod",
@@ -31,12 +31,11 @@ const STUBS: [&str; 24] = [
     "bin/backup",
     "bin/celery",
     "bin/report",
-    "bin/mail",
+    "bin/bill",
     "bin/curl",
     "bin/systemctl",
     "bin/apt",
     "bin/cargo",
-    "bin/docker",
     "bin/tee",
     "deploy.sh",
     "test.sh",
@@ -51,7 +50,8 @@ const STUBS: [&str; 24] = [
 
 /// Stand-ins for programs that may not be installed, and that must run a command or print
 /// something.
-const STAND_INS: [(&str, &str); 4] = [
+const STAND_INS: [(&str, &str); 5] = [
+    ("docker", "[ \"$1\" = exec ] || exit 0; shift 2; exec \"$@\""),
     ("git", "echo 1798125124"),
     ("sudo", "exec \"$@\""),
     ("chronic", "shift; output=$(\"$@\" 2>&1) || { code=$?; echo \"$output\"; exit $code; }"),
@@ -214,7 +214,7 @@ fn every_command_works_when_pasted() {
                 "ini" => check_settings_block(&reader, &lines),
                 "console" => check_console_block(&reader, &lines),
                 "json" => assert!(lines.parse::<serde_json::Value>().is_ok(), "{lines}"),
-                "yaml" => check_workflow_excerpt(&lines),
+                "yaml" => check_yaml_excerpt(&lines),
                 "python" => check_python_block(&reader, &lines),
                 "" => {
                     for line in lines.lines().filter(|line| line.starts_with("ACL ")) {
@@ -245,9 +245,9 @@ fn check_console_block(reader: &Reader, lines: &str) {
 }
 
 /// The excerpt must be a part of an example that `use_cases` runs, without its comments.
-fn check_workflow_excerpt(lines: &str) {
-    let examples =
-        page("examples/github/several-steps.yml") + &page("examples/gitlab/several-steps.yml");
+fn check_yaml_excerpt(lines: &str) {
+    let files = ["github/several-steps.yml", "gitlab/several-steps.yml", "docker/compose.yml"];
+    let examples = files.map(|file| page(&format!("examples/{file}"))).concat();
     let code: Vec<&str> =
         examples.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
     assert!(code.join("\n").contains(lines.trim_end()), "{lines}");

@@ -142,8 +142,14 @@ impl Site {
 
     /// Calls the function that the manual defines.
     fn hand_over(&self) -> Outcome {
+        self.hand_over_after("")
+    }
+
+    /// The same in a shell that has run `lines` first.
+    fn hand_over_after(&self, lines: &str) -> Outcome {
         let (_, function) = blocks(&section(PAGE, "Move to another Redis")).remove(1);
-        self.on(HOSTS[0], &self.adapt(&format!("{function}hand_over"))).finish().any_output()
+        let script = self.adapt(&format!("{lines}\n{function}hand_over"));
+        self.on(HOSTS[0], &script).finish().any_output()
     }
 
     /// Carries out one line of the manual. `nightly` finishes only when `pause` is waiting for it.
@@ -284,6 +290,41 @@ fn a_move_whose_failover_hangs_ends_with_a_master_and_the_job_still_runs() {
     }
     site.hand_over().expect_status(0);
     assert!(site.new.reports("role:master") && site.new.redis.exists("shop:1"));
+}
+
+/// A site without daemons, whose new server has copied the old one.
+fn ready_to_hand_over() -> Option<Site> {
+    let mut site = Site::start(OLD)?;
+    site.stop_daemons();
+    for line in &steps(&["Move to another Redis"]) {
+        site.step(line);
+    }
+    Some(site)
+}
+
+#[test]
+fn a_failover_that_finishes_just_before_the_abort_is_a_success() {
+    let Some(site) = ready_to_hand_over() else { return };
+    // The wait gives up at the moment when the failover is complete.
+    let late = "timeout() {
+        until redis-cli -h redis-old INFO replication | grep -q master_link_status:up; do sleep 0.05; done
+        return 124
+    }";
+    site.hand_over_after(late).expect_status(0);
+    assert!(site.old.reports("role:slave") && site.new.reports("role:master"));
+}
+
+#[test]
+fn a_refused_abort_that_leaves_two_replicas_is_no_success() {
+    let Some(site) = ready_to_hand_over() else { return };
+    site.old.redis.send(&["CONFIG", "SET", "masterauth", "wrong"]);
+    let refuses_the_abort = "timeout() {
+        until redis-cli -h redis-old ROLE | grep -qx slave; do sleep 0.05; done
+        redis-cli -h redis-old ACL SETUSER default -failover
+        return 124
+    }";
+    site.hand_over_after(refuses_the_abort).expect_status(1);
+    assert!(site.old.reports("role:slave") && site.new.reports("role:slave"));
 }
 
 #[test]

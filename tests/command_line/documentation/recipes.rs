@@ -1,8 +1,10 @@
 //! Follows each recipe that decides whether a job runs, with a second host or a second call.
 
+use nix::sys::signal::Signal::SIGTERM;
+
 use super::{Reader, blocks, page, section};
 use crate::support::wait::SOON;
-use crate::support::{Running, wait_until};
+use crate::support::{Running, tools, wait_until};
 
 /// Logs its start, and runs until the file `ends` exists.
 const WORKS: &str = "echo start >>starts; until [ -e ends ]; do sleep 0.1; done";
@@ -125,10 +127,75 @@ fn a_failed_job_is_retried_until_a_host_succeeds() {
 }
 
 #[test]
-fn a_script_that_wraps_itself_runs_once_and_has_the_lock() {
+fn a_failed_job_is_retried_at_each_later_start_until_it_succeeds() {
+    let (_, line) = blocks(&section("docs/guide/recipes.md", "Retry on another host")).remove(1);
+    // It is three o'clock in the reader's zone, so this tick was hours ago.
+    let line = line[line.find("redlock-run").expect("a run")..].replace("0 3 ", "0 20 ");
+    let reader = Reader::new();
+    for (job_code, run_code) in [(3, 75), (0, 0), (3, 0)] {
+        reader.put("bin/backup", &format!("echo start >>starts; exit {job_code}"));
+        reader.run(&line).any_output().expect_status(run_code);
+    }
+    assert_eq!(starts(&reader), 2);
+}
+
+#[test]
+fn only_the_last_day_of_the_month_bills_and_only_a_failed_bill_raises_the_alert() {
+    let reader = Reader::new();
+    reader.put("script", &recipe("Run on the last day of the month"));
+    for (today, bill_code, bills, alert) in
+        [("2024-02-28", 3, 0, 0), ("2024-02-29", 0, 1, 0), ("2024-03-31", 3, 2, 1)]
+    {
+        reader.put("bin/date", &format!("exec /bin/date \"$1\" \"{today} $2\" \"$3\""));
+        reader.put("bin/bill", &format!("echo start >>starts; exit {bill_code}"));
+        let lines = "redlock-run --key bill ./script; redlock-run status --failed";
+        reader.run(lines).any_output().expect_status(alert);
+        assert_eq!(starts(&reader), bills, "{today}");
+    }
+}
+
+#[test]
+fn a_python_program_that_exits_while_it_waits_does_not_hang() {
+    let Some(python) = tools::python() else { return };
+    let reader = Reader::new();
+    let handler = "import signal, sys\nsignal.signal(signal.SIGTERM, lambda *_: sys.exit(7))\n";
+    let program = recipe("Hold a lock from Python, Node or another language");
+    reader.dir.script("program.py", &format!("{handler}{program}"));
+    reader.put("sync", WORKS);
+    let holder = working(&reader, "redlock-run --key job ./sync");
+    let mut waiter = reader.shell(&format!("exec {python} program.py")).spawn();
+    wait_for_a_waiter(&reader, "job");
+    waiter.signal(SIGTERM);
+    waiter.finish().stdout("").any_output().expect_status(7);
+    let_finish(&reader, [holder]);
+
+    // A program that gets the lock ends its run in order.
+    let lines = format!("{python} program.py && redlock-run status --history --json job");
+    let outcome = reader.run(&lines).stdout_contains("working under the lock");
+    outcome.check(!outcome.stdout_text().contains("interrupted"), "no interrupted run");
+    outcome.any_output().expect_status(0);
+}
+
+/// A script that wraps itself as the manual says, and then runs `lines`.
+fn put_script_that_wraps_itself(reader: &Reader, lines: &str) {
     let text = page("docs/design/comparison.md");
     let line = text.split('`').find(|code| code.contains("exec redlock-run")).expect("the line");
+    reader.put("script", &format!("set -u\n{line}\n{lines}"));
+}
+
+#[test]
+fn a_script_that_wraps_itself_runs_once_and_has_the_lock() {
     let reader = Reader::new();
-    reader.put("script", &format!("{line}\necho \"$1\"; redlock-run status job >/dev/null"));
-    reader.run("./script 'a b'").stdout("a b\n").expect_status(0);
+    put_script_that_wraps_itself(&reader, "echo \"$# $*\"; redlock-run status job >/dev/null");
+    reader.run("./script 'a b'").stdout("1 a b\n").expect_status(0);
+    reader.run("./script").stdout("0 \n").expect_status(0);
+}
+
+/// That is the environment of a daemon which the script has started.
+#[test]
+fn a_script_that_wraps_itself_takes_the_lock_despite_the_variables_of_an_earlier_run() {
+    let reader = Reader::new();
+    put_script_that_wraps_itself(&reader, "export -p >variables; redlock-run status job");
+    let lines = "./script >/dev/null && . ./variables && ./script";
+    reader.run(lines).stdout_contains("job\theld").any_output().expect_status(0);
 }
