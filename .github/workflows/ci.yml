@@ -28,6 +28,9 @@ jobs:
       # The tests of network partitions make network namespaces, which needs root. Each variable is passed by name,
       # because sudo-rs ignores a bare --preserve-env.
       - run: sudo env "PATH=$PATH" "HOME=$HOME" "CI=$CI" "RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN" .ci/run
+      # A test that is skipped as too slow every week no longer reaches its case.
+      - name: List the skipped tests
+        run: sed 's/^/- /' target/flaky.skipped | tee -a "$GITHUB_STEP_SUMMARY"
 
   long-tests:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -36,7 +39,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-servers, test-slow, test-real, compat, chaos TIME=1200, chaos-plants, simulate N=5000, simulate-plants, trials N=1000]
+        target: [test-servers, test-slow, test-real, test-assertions, compat, chaos TIME=1200, chaos-plants, simulate N=5000, simulate-plants, trials N=1000]
     steps:
       - uses: actions/checkout@v7
         with:
@@ -45,6 +48,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: sudo env "PATH=$PATH" "HOME=$HOME" "CI=$CI" "RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN" make ${{ matrix.target }}
+      - name: List the skipped tests
+        run: find target -maxdepth 2 -name skipped -exec sed 's/^/- /' {} + | tee -a "$GITHUB_STEP_SUMMARY"
 
   oldest-rust:
     runs-on: ubuntu-24.04
