@@ -33,9 +33,14 @@ pub enum StoreLockDelayReply {
 impl Request for StoreLockDelayRequest<'_> {
     type Reply = StoreLockDelayReply;
 
-    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
+    fn pack(&self, _: usize, key_settings: &NodeKeySettings) -> Cmd {
         let ttl = whole_millis(self.length).max(1);
-        DELAY.eval(self.key, names).arg(&self.forgotten.fence).arg(self.value).arg(ttl).take()
+        DELAY
+            .eval(self.key, key_settings)
+            .arg(&self.forgotten.fence)
+            .arg(self.value)
+            .arg(ttl)
+            .take()
     }
 
     fn read(&self, reply: Value) -> Result<StoreLockDelayReply, Fault> {

@@ -22,7 +22,7 @@ pub struct RecordNotStarted<'a> {
 impl Request for RecordNotStarted<'_> {
     type Reply = ();
 
-    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
+    fn pack(&self, _: usize, key_settings: &NodeKeySettings) -> Cmd {
         let record = to_json(self.record);
         let tick = self.tick;
         let [ttl, near, lead] = [
@@ -31,7 +31,7 @@ impl Request for RecordNotStarted<'_> {
             tick.max_lead_over_server_clock(),
         ]
         .map(whole_millis);
-        let mut cmd = RECORD_NOT_STARTED.eval(self.key, names);
+        let mut cmd = RECORD_NOT_STARTED.eval(self.key, key_settings);
         cmd.arg(record.trim_start_matches(|sign| sign != ','));
         cmd.arg(&[ttl, tick.earliest_start(), tick.at, near, lead, tick.coming.schedule]).take()
     }

@@ -23,10 +23,10 @@ pub struct RecordStart<'a> {
 impl Request for RecordStart<'_> {
     type Reply = bool;
 
-    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
+    fn pack(&self, _: usize, key_settings: &NodeKeySettings) -> Cmd {
         let tick_ttl = self.period.map_or(0, |period| whole_millis(period.record_ttl()));
         RECORD_START
-            .eval(self.key, names)
+            .eval(self.key, key_settings)
             .arg(self.token.to_string())
             .arg(to_json(self.start))
             .arg(tick_ttl)

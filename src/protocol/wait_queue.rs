@@ -134,9 +134,9 @@ pub struct LeaveQueueRequest<'a> {
 impl Request for LeaveQueueRequest<'_> {
     type Reply = Option<Ticket>;
 
-    fn pack(&self, _: usize, names: &NodeKeySettings) -> Cmd {
+    fn pack(&self, _: usize, key_settings: &NodeKeySettings) -> Cmd {
         let ticket = self.ticket.map(|ticket| ticket.to_string()).unwrap_or_default();
-        LEAVE_QUEUE.eval(self.key, names).arg(ticket).take()
+        LEAVE_QUEUE.eval(self.key, key_settings).arg(ticket).take()
     }
 
     fn read(&self, reply: Value) -> Result<Self::Reply, Fault> {
@@ -163,12 +163,12 @@ pub fn wake_waiters<'a>(
     tickets: &'a [Ticket],
     checker: WakeupFollowUp,
 ) -> YesNoRequest<'a> {
-    YesNoRequest::new(key, move |names| {
+    YesNoRequest::new(key, move |key_settings| {
         WAKE_WAITERS.eval_with_keys(
             key,
-            |wake| checker == WakeupFollowUp::Another && names.may_use_key(wake),
+            |wake| checker == WakeupFollowUp::Another && key_settings.may_use_key(wake),
             tickets,
-            names,
+            key_settings,
         )
     })
 }

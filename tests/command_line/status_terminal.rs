@@ -18,30 +18,30 @@ const DAY: u64 = 24 * HOUR;
 
 /// Fifteen jobs in every state, as Redis would have them, and a time zone in which it is now just
 /// past noon.
-struct Fleet {
+struct SampleJobs {
     server: Server,
     now: u64,
 }
 
-impl Fleet {
+impl SampleJobs {
     fn new() -> Self {
         let server = Server::start();
         let now =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time").as_secs();
-        let fleet = Self { server, now };
+        let samples = Self { server, now };
         let (ok, job) = (r#""status":0"#, r#""program":"job""#);
-        fleet.ended(
+        samples.ended(
             "backup",
             "db1",
             9 * HOUR,
             2 * HOUR,
             r#""for_tick":true,"status":124,"cause":"time-limit""#,
         );
-        fleet.tick("backup", 11 * HOUR, DAY);
-        fleet.ended("cleanup", "web1", 4 * MINUTE, 2, ok);
-        fleet.tick("cleanup", 4 * MINUTE, 5 * MINUTE);
-        fleet.ended("deploy", "ci-4", DAY, 220, ok);
-        fleet.held(
+        samples.tick("backup", 11 * HOUR, DAY);
+        samples.ended("cleanup", "web1", 4 * MINUTE, 2, ok);
+        samples.tick("cleanup", 4 * MINUTE, 5 * MINUTE);
+        samples.ended("deploy", "ci-4", DAY, 220, ok);
+        samples.held(
             "deploy",
             "ci-7",
             5 * MINUTE,
@@ -52,51 +52,51 @@ impl Fleet {
             let (ticket, due) = ((now - 200 + place) * 1_000_000, (now + 9) * 1000);
             let entry = format!(
                 "{ticket}0000 {due} - {{{},{job}}}",
-                fleet.holder(&format!("ci-{place}"), 0)
+                samples.holder(&format!("ci-{place}"), 0)
             );
-            fleet.server.redis.send(&["ZADD", "deploy:intent", "0", &entry]);
+            samples.server.redis.send(&["ZADD", "deploy:intent", "0", &entry]);
         }
-        fleet.ended("export", "web2", HOUR, 12, r#""signal":"SIGTERM","cause":"stop""#);
-        fleet.ended("import", "web2.eu.example.com", 3 * HOUR, 129, r#""signal":"SIGKILL""#);
-        fleet.held("import", "web3", 20 * MINUTE, &format!(r#"{job},"stop":true"#), 30);
-        fleet.ended(
+        samples.ended("export", "web2", HOUR, 12, r#""signal":"SIGTERM","cause":"stop""#);
+        samples.ended("import", "web2.eu.example.com", 3 * HOUR, 129, r#""signal":"SIGKILL""#);
+        samples.held("import", "web3", 20 * MINUTE, &format!(r#"{job},"stop":true"#), 30);
+        samples.ended(
             "invoices",
             "web1",
             2 * HOUR,
             31,
             r#""for_tick":true,"status":0,"cause":"signal""#,
         );
-        fleet.ended("legacy", "web1", 5 * HOUR, 1, r#""killed":true"#);
-        fleet.server.redis.send(&["SET", "legacy", "their token", "EX", "600"]);
-        fleet.ended("mail", "10.0.3.17", 10 * MINUTE, 45, r#""lost":true"#);
-        fleet.ended("nightly", "web2", 9 * HOUR - 41, 41, r#""status":3"#);
-        fleet.tick("nightly", 9 * HOUR, DAY);
-        fleet.ended(
+        samples.ended("legacy", "web1", 5 * HOUR, 1, r#""killed":true"#);
+        samples.server.redis.send(&["SET", "legacy", "their token", "EX", "600"]);
+        samples.ended("mail", "10.0.3.17", 10 * MINUTE, 45, r#""lost":true"#);
+        samples.ended("nightly", "web2", 9 * HOUR - 41, 41, r#""status":3"#);
+        samples.tick("nightly", 9 * HOUR, DAY);
+        samples.ended(
             "production:eu-west:customer-database:vacuum",
             "vacuum-28472345-x7k2p",
             HOUR,
             600,
             ok,
         );
-        fleet.ended("reindex", "db2", 10 * HOUR, 1500, ok);
-        fleet.tick("reindex", 10 * HOUR + 1500, HOUR);
-        fleet.held("reindex", "db2", 9 * HOUR, job, 30);
+        samples.ended("reindex", "db2", 10 * HOUR, 1500, ok);
+        samples.tick("reindex", 10 * HOUR + 1500, HOUR);
+        samples.held("reindex", "db2", 9 * HOUR, job, 30);
         let start =
-            format!(r#"{{"fencing":9,"begun":true,{},{job}}}"#, fleet.holder("web1", 3 * HOUR));
-        fleet.server.redis.send(&["SET", "report:runs", &(start + "\n")]);
-        fleet.tick("report", 3 * HOUR + 5 * MINUTE, 5 * MINUTE);
-        fleet.ended("staging", "ci-4", 2 * HOUR, 80, ok);
-        fleet.held("staging", "ci-2", MINUTE, r#""program":"redlock-run acquire""#, HOUR);
-        fleet.ended("sync", "web1", 5 * MINUTE, 2, ok);
-        fleet.held(
+            format!(r#"{{"fencing":9,"begun":true,{},{job}}}"#, samples.holder("web1", 3 * HOUR));
+        samples.server.redis.send(&["SET", "report:runs", &(start + "\n")]);
+        samples.tick("report", 3 * HOUR + 5 * MINUTE, 5 * MINUTE);
+        samples.ended("staging", "ci-4", 2 * HOUR, 80, ok);
+        samples.held("staging", "ci-2", MINUTE, r#""program":"redlock-run acquire""#, HOUR);
+        samples.ended("sync", "web1", 5 * MINUTE, 2, ok);
+        samples.held(
             "sync",
             "ops",
             MINUTE,
             r#""program":"redlock-run acquire","pause":true"#,
             2 * HOUR,
         );
-        fleet.ended("夜間バックアップ", "tokyo1", 6 * HOUR, 95, ok);
-        fleet
+        samples.ended("夜間バックアップ", "tokyo1", 6 * HOUR, 95, ok);
+        samples
     }
 
     fn holder(&self, host: &str, ago: u64) -> String {
@@ -147,15 +147,15 @@ fn a_fleet_in_every_state_can_be_read_at_80_and_at_120_columns() {
         (120, include_str!("../fixtures/status-120.txt")),
     ];
     for (width, snapshot) in snapshots {
-        let shown = Fleet::new().shown(width, "redlock-run status");
+        let shown = SampleJobs::new().shown(width, "redlock-run status");
         assert!(shown == snapshot, "at {width} columns:\n{shown}");
     }
 }
 
 #[test]
 fn colour_marks_what_needs_attention_and_only_on_a_terminal() {
-    let fleet = Fleet::new();
-    let shown = fleet.shown(120, "TERM=xterm redlock-run status");
+    let samples = SampleJobs::new();
+    let shown = samples.shown(120, "TERM=xterm redlock-run status");
     let line = |key: &str| shown.lines().find(|line| line.starts_with(key)).expect("a line");
     assert!(
         line("nightly").contains("\x1b[31mexit 3\x1b[0m")
@@ -168,15 +168,15 @@ fn colour_marks_what_needs_attention_and_only_on_a_terminal() {
     for command in
         ["NO_COLOR=1 TERM=xterm redlock-run status", "TERM=xterm redlock-run status | cat"]
     {
-        assert!(!fleet.shown(120, command).contains('\x1b'), "{command}");
+        assert!(!samples.shown(120, command).contains('\x1b'), "{command}");
     }
 }
 
 #[test]
 fn json_and_metrics_have_what_the_checks_know() {
-    let fleet = Fleet::new();
+    let samples = SampleJobs::new();
     let objects = |args: &[&str], status| {
-        let outcome = Run::on(&fleet.server, [&["status", "--json"], args].concat()).finish();
+        let outcome = Run::on(&samples.server, [&["status", "--json"], args].concat()).finish();
         let text = outcome.stdout_text();
         outcome.any_output().expect_status(status);
         text.lines()
@@ -184,7 +184,7 @@ fn json_and_metrics_have_what_the_checks_know() {
             .collect::<Vec<Value>>()
     };
     let (all, metrics) =
-        (objects(&[], 0), Run::on(&fleet.server, ["status", "--metrics"]).finish());
+        (objects(&[], 0), Run::on(&samples.server, ["status", "--metrics"]).finish());
     let with = |member: &str| {
         json!(all.iter().filter(|it| it[member] == true).map(|it| &it["key"]).collect::<Vec<_>>())
     };
@@ -214,7 +214,7 @@ fn json_and_metrics_have_what_the_checks_know() {
 
 #[test]
 fn one_lock_is_told_in_full() {
-    let fleet = Fleet::new();
+    let samples = SampleJobs::new();
     let expected = "\
 nightly: idle
       Next: tomorrow 03:00
@@ -223,7 +223,7 @@ nightly: idle
 RESULT  ENDED        TOOK  HOLDER
 exit 3  today 03:00  41s   root@web2
 ";
-    assert_eq!(fleet.shown(80, "redlock-run status nightly"), expected);
+    assert_eq!(samples.shown(80, "redlock-run status nightly"), expected);
     for (key, parts) in [
         (
             "deploy",
@@ -249,7 +249,7 @@ exit 3  today 03:00  41s   root@web2
         ("sync", &["sync: paused until 14:00\n", "Holder: root@ops, today 11:59\n"]),
         ("export", &["stopped (died of SIGTERM)"]),
     ] {
-        let shown = Fleet::new().shown(80, &format!("redlock-run status {key}"));
+        let shown = SampleJobs::new().shown(80, &format!("redlock-run status {key}"));
         assert!(parts.iter().all(|part| shown.contains(part)), "{shown}");
     }
 }
@@ -321,9 +321,9 @@ fn watch_has_a_clock_and_steady_columns_and_ends_with_q() {
 /// A script, unlike an interactive shell, would not repair the modes.
 #[test]
 fn watch_fits_the_height_of_the_window_and_leaves_the_terminal_as_it_was() {
-    let fleet = Fleet::new();
+    let samples = SampleJobs::new();
     for key in ["q", "\x03", "\x1c"] {
-        let mut bash = Bash::start(&fleet.server);
+        let mut bash = Bash::start(&samples.server);
         bash.pty.resize(10, 80);
         bash.type_line(
             "sh -c 'trap : INT QUIT; ulimit -c 0; redlock-run status --watch; echo over; sleep 600'",

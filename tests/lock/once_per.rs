@@ -19,7 +19,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Running, Server, wait_until};
 
 /// Hosts that have the same line in their crontabs.
-struct Fleet {
+struct CronHosts {
     hosts: usize,
     /// From one tick to the next.
     period: Duration,
@@ -29,7 +29,7 @@ struct Fleet {
     longest_job: Duration,
 }
 
-impl Fleet {
+impl CronHosts {
     fn new() -> Self {
         let setting = std::env::var("REDLOCK_FLEET").unwrap_or_else(|_| "8 6000 400 4".to_owned());
         let numbers: Vec<u64> =
@@ -133,9 +133,9 @@ fn assert_quiet(outcome: &Outcome) {
 #[test]
 fn exactly_one_run_completes_per_tick() {
     let server = Server::start();
-    let fleet = Fleet::new();
-    let period = format!("{}ms", fleet.period.as_millis());
-    let Some(completed) = fleet.run(&server.url(), &["--once-per", &period]) else { return };
+    let cron_hosts = CronHosts::new();
+    let period = format!("{}ms", cron_hosts.period.as_millis());
+    let Some(completed) = cron_hosts.run(&server.url(), &["--once-per", &period]) else { return };
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
@@ -143,10 +143,10 @@ fn exactly_one_run_completes_per_tick() {
 #[test]
 fn exactly_one_run_completes_per_tick_with_splay() {
     let server = Server::start();
-    let fleet = Fleet::new();
-    let (period, splay) = (fleet.period.as_millis(), fleet.period.as_millis() / 4);
+    let cron_hosts = CronHosts::new();
+    let (period, splay) = (cron_hosts.period.as_millis(), cron_hosts.period.as_millis() / 4);
     let options = ["--once-per", &format!("{period}ms"), "--splay", &format!("{splay}ms")];
-    let Some(completed) = fleet.run(&server.url(), &options) else { return };
+    let Some(completed) = cron_hosts.run(&server.url(), &options) else { return };
     assert!(completed.iter().flatten().all(|runs| *runs == 1), "{completed:?}");
 }
 
@@ -170,10 +170,10 @@ fn exactly_one_run_completes_per_tick_while_three_nodes_restart_in_turn() {
         .map(|_| Server::start_on_port(&["--appendonly", "yes", "--appendfsync", "always"]))
         .collect();
     let urls = nodes.iter().map(Server::tcp_url).collect::<Vec<_>>().join(" ");
-    let fleet = Fleet::new();
-    let period = format!("{}ms", fleet.period.as_millis());
+    let cron_hosts = CronHosts::new();
+    let period = format!("{}ms", cron_hosts.period.as_millis());
     let completed = thread::scope(|scope| {
-        let runs = spawn_for_test(scope, || fleet.run(&urls, &["--once-per", &period]));
+        let runs = spawn_for_test(scope, || cron_hosts.run(&urls, &["--once-per", &period]));
         let mut turn = 0;
         while !runs.is_finished() {
             let node = &mut nodes[turn % 3];
@@ -193,8 +193,9 @@ fn exactly_one_run_completes_per_tick_while_three_nodes_restart_in_turn() {
 #[test]
 fn without_once_per_a_short_job_runs_several_times_per_tick() {
     let server = Server::start();
-    let fleet = Fleet { ticks: 1, longest_job: Duration::from_millis(50), ..Fleet::new() };
-    let Some(completed) = fleet.run(&server.url(), &["-w", "20s", "-q"]) else { return };
+    let cron_hosts =
+        CronHosts { ticks: 1, longest_job: Duration::from_millis(50), ..CronHosts::new() };
+    let Some(completed) = cron_hosts.run(&server.url(), &["-w", "20s", "-q"]) else { return };
     assert!(completed.iter().flatten().any(|runs| *runs > 1), "{completed:?}");
 }
 

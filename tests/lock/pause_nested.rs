@@ -10,9 +10,9 @@ use crate::support::wait::SOON;
 use crate::support::{Mode, Proxy, Run, Running, Server, wait_until};
 
 /// One node or three.
-struct Fleet(Vec<Server>);
+struct Servers(Vec<Server>);
 
-impl Fleet {
+impl Servers {
     fn of(nodes: usize) -> Self {
         Self((0..nodes).map(|_| Server::start()).collect())
     }
@@ -62,32 +62,32 @@ fn a_job_that_a_pause_waits_for_gets_its_nested_locks_and_no_other_run_does() {
         "redlock-run release --token $(redlock-run acquire -n --ttl 1m child) child",
     ];
     for (nodes, nested) in [1, 3].into_iter().flat_map(|nodes| nested.map(|line| (nodes, line))) {
-        let fleet = Fleet::of(nodes);
-        let gate = fleet.gate();
-        let parent = fleet.job("-k parent", &gate, &format!("{nested} && {nested}"));
-        let pause = fleet.waiting_pause("parent child grandchild");
+        let redis_servers = Servers::of(nodes);
+        let gate = redis_servers.gate();
+        let parent = redis_servers.job("-k parent", &gate, &format!("{nested} && {nested}"));
+        let pause = redis_servers.waiting_pause("parent child grandchild");
         for unrelated in ["-n -k child true", "-k other -- redlock-run -n -k child true"] {
-            fleet.run(unrelated).finish().stderr_contains("is paused").expect_status(75);
+            redis_servers.run(unrelated).finish().stderr_contains("is paused").expect_status(75);
         }
         gate.open();
         [parent, pause].into_iter().for_each(succeeds);
-        fleet
+        redis_servers
             .run("-k other -- redlock-run -n -k child true")
             .finish()
             .any_output()
             .expect_status(75);
-        let value = fleet.0[0].redis.get("child").unwrap_or_default();
+        let value = redis_servers.0[0].redis.get("child").unwrap_or_default();
         assert!(!value.contains('>'), "a complete pause has a mark: {value}");
     }
 }
 
 #[test]
 fn two_waiting_pauses_do_not_block_the_jobs_of_each_other() {
-    let fleet = Fleet::of(1);
-    let gate = fleet.gate();
-    let jobs =
-        ["-k a", "-k b"].map(|options| fleet.job(options, &gate, "redlock-run -k child sleep 0.1"));
-    let pauses = ["a child", "b child"].map(|names| fleet.waiting_pause(names));
+    let redis_servers = Servers::of(1);
+    let gate = redis_servers.gate();
+    let jobs = ["-k a", "-k b"]
+        .map(|options| redis_servers.job(options, &gate, "redlock-run -k child sleep 0.1"));
+    let pauses = ["a child", "b child"].map(|names| redis_servers.waiting_pause(names));
     // Until the first pause is complete, the other job may still take the lock.
     gate.open();
     let [mut first, mut second] = jobs;
@@ -98,7 +98,7 @@ fn two_waiting_pauses_do_not_block_the_jobs_of_each_other() {
     wait_until("a pause is complete", SOON, || one.status().is_some() || other.status().is_some());
     // A complete pause keeps everybody out, so lift it for the other job.
     wait_until("both jobs have finished", SOON, || {
-        drop(fleet.run("resume child").finish().any_output());
+        drop(redis_servers.run("resume child").finish().any_output());
         first.status().is_some() && second.status().is_some()
     });
     [first, second, one, other].into_iter().for_each(succeeds);
@@ -107,36 +107,44 @@ fn two_waiting_pauses_do_not_block_the_jobs_of_each_other() {
 #[test]
 fn acquire_gives_its_locks_back_to_a_pause_and_takes_them_again_afterwards() {
     for nodes in [1, 3] {
-        let fleet = Fleet::of(nodes);
-        let gate = fleet.gate();
-        let job = fleet.job("-k b", &gate, "true");
-        let mut acquire = fleet.run("acquire --ttl 1m -w 1m a b").spawn();
+        let redis_servers = Servers::of(nodes);
+        let gate = redis_servers.gate();
+        let job = redis_servers.job("-k b", &gate, "true");
+        let mut acquire = redis_servers.run("acquire --ttl 1m -w 1m a b").spawn();
         acquire.wait_for_stderr("waiting: lock 'b'");
-        let pause = fleet.waiting_pause("a b");
+        let pause = redis_servers.waiting_pause("a b");
         gate.open();
         [job, pause].into_iter().for_each(succeeds);
         assert!(acquire.status().is_none());
-        fleet.run("resume a b").finish().any_output().expect_status(0);
+        redis_servers.run("resume a b").finish().any_output().expect_status(0);
         let token = acquire.finish().any_output().stdout_text();
-        fleet.run(&format!("release --token {} a b", token.trim())).finish().expect_status(0);
+        redis_servers
+            .run(&format!("release --token {} a b", token.trim()))
+            .finish()
+            .expect_status(0);
     }
 }
 
 #[test]
 fn no_job_starts_in_an_unknown_slot_while_a_pause_waits() {
-    let fleet = Fleet::of(1);
-    let gate = fleet.gate();
-    let job = fleet.job("-k k --slots 2", &gate, "true");
-    let pause = fleet.waiting_pause("k");
-    fleet.run("-n -k k --slots 3 echo ran").finish().any_output().stdout("").expect_status(75);
-    let mut waiter = fleet.run("-k k --slots 3 echo ran").spawn();
+    let redis_servers = Servers::of(1);
+    let gate = redis_servers.gate();
+    let job = redis_servers.job("-k k --slots 2", &gate, "true");
+    let pause = redis_servers.waiting_pause("k");
+    redis_servers
+        .run("-n -k k --slots 3 echo ran")
+        .finish()
+        .any_output()
+        .stdout("")
+        .expect_status(75);
+    let mut waiter = redis_servers.run("-k k --slots 3 echo ran").spawn();
     wait_until("it waits or has run", SOON, || {
-        fleet.0[0].waiters() == 1 || waiter.status().is_some()
+        redis_servers.0[0].waiters() == 1 || waiter.status().is_some()
     });
     gate.open();
     [job, pause].into_iter().for_each(succeeds);
     waiter.keeps_running(Duration::from_millis(300));
-    fleet.run("resume k").finish().any_output().expect_status(0);
+    redis_servers.run("resume k").finish().any_output().expect_status(0);
     waiter.finish().stdout("ran\n").expect_status(0);
 }
 
@@ -170,37 +178,39 @@ fn a_run_that_stalls_between_two_slots_does_not_start_inside_a_pause() {
 #[test]
 fn a_pause_waits_for_a_slot_that_was_taken_after_it_began() {
     for others in [0, 120] {
-        let fleet = Fleet::of(1);
-        let gate = fleet.gate();
-        let job = fleet.job("-k k", &gate, "true");
+        let redis_servers = Servers::of(1);
+        let gate = redis_servers.gate();
+        let job = redis_servers.job("-k k", &gate, "true");
         let names: Vec<_> =
             (0..others).map(|number| format!("name-{number}")).chain(["k".into()]).collect();
-        let mut pause = fleet.waiting_pause(&names.join(" "));
+        let mut pause = redis_servers.waiting_pause(&names.join(" "));
         // As a run of an earlier version would, which does not look for a pause.
-        let value = fleet.0[0].redis.get("k").expect("the job's lock");
-        fleet.0[0].redis.send(&["SET", "k:slot:7", &value, "PX", "600000"]);
+        let value = redis_servers.0[0].redis.get("k").expect("the job's lock");
+        redis_servers.0[0].redis.send(&["SET", "k:slot:7", &value, "PX", "600000"]);
         gate.open();
         succeeds(job);
-        wait_until("it waits for that slot", SOON, || fleet.0[0].redis.exists("k:slot:7:intent"));
+        wait_until("it waits for that slot", SOON, || {
+            redis_servers.0[0].redis.exists("k:slot:7:intent")
+        });
         assert!(pause.status().is_none());
-        fleet.0[0].redis.send(&["DEL", "k:slot:7"]);
+        redis_servers.0[0].redis.send(&["DEL", "k:slot:7"]);
         succeeds(pause);
     }
 }
 
 #[test]
 fn a_job_restores_its_lock_on_a_node_that_returns_while_a_pause_waits() {
-    let mut fleet = Fleet::of(3);
-    fleet.0[2].kill();
-    let gate = fleet.gate();
-    let mut job = fleet.job("-k k --ttl 6s", &gate, "true");
-    let pause = fleet.waiting_pause("k");
-    fleet.0[2].start_again();
+    let mut redis_servers = Servers::of(3);
+    redis_servers.0[2].kill();
+    let gate = redis_servers.gate();
+    let mut job = redis_servers.job("-k k --ttl 6s", &gate, "true");
+    let pause = redis_servers.waiting_pause("k");
+    redis_servers.0[2].start_again();
     let holder = format!("\"pid\":{},", job.pid());
     wait_until("the job has that node", SOON, || {
-        fleet.0[2].redis.get("k").is_some_and(|it| it.contains(&holder))
+        redis_servers.0[2].redis.get("k").is_some_and(|it| it.contains(&holder))
     });
-    fleet.0[1].kill();
+    redis_servers.0[1].kill();
     job.keeps_running(Duration::from_secs(6));
     gate.open();
     [job, pause].into_iter().for_each(succeeds);
@@ -208,21 +218,29 @@ fn a_job_restores_its_lock_on_a_node_that_returns_while_a_pause_waits() {
 
 #[test]
 fn resume_says_that_it_has_failed_if_the_pause_still_waits_but_not_if_that_was_killed() {
-    let fleet = Fleet::of(1);
-    let _job = fleet.job("-k b", &fleet.gate(), "true");
-    let mut pause = fleet.waiting_pause("a b");
+    let redis_servers = Servers::of(1);
+    let _job = redis_servers.job("-k b", &redis_servers.gate(), "true");
+    let mut pause = redis_servers.waiting_pause("a b");
     // The pause's own entry at a lock that it holds is no waiter.
-    fleet.run("status --json a").finish().stdout_contains(r#""waiting":[]"#).expect_status(0);
+    redis_servers
+        .run("status --json a")
+        .finish()
+        .stdout_contains(r#""waiting":[]"#)
+        .expect_status(0);
     for names in ["a b", "a"] {
-        let outcome =
-            fleet.run(&format!("resume {names}")).finish().stderr_contains("has paused it again");
+        let outcome = redis_servers
+            .run(&format!("resume {names}"))
+            .finish()
+            .stderr_contains("has paused it again");
         outcome.stderr_contains(&format!("(pid {})", pause.pid())).expect_status(75);
-        wait_until("the pause has the free lock again", SOON, || fleet.0[0].redis.exists("a"));
+        wait_until("the pause has the free lock again", SOON, || {
+            redis_servers.0[0].redis.exists("a")
+        });
     }
     pause.signal(SIGKILL);
     drop(pause.finish().any_output());
-    fleet.run("resume a b").finish().stderr_contains("resumed job 'a'").expect_status(0);
-    assert!(!fleet.0[0].redis.exists("a"));
+    redis_servers.run("resume a b").finish().stderr_contains("resumed job 'a'").expect_status(0);
+    assert!(!redis_servers.0[0].redis.exists("a"));
 }
 
 /// A request on a connection that the pause has given up can arrive at any later time. The test
@@ -230,11 +248,11 @@ fn resume_says_that_it_has_failed_if_the_pause_still_waits_but_not_if_that_was_k
 #[test]
 fn a_late_request_does_not_undo_a_complete_pause() {
     for (nodes, step) in [(1, "hold"), (3, "hold"), (3, "stand")] {
-        let fleet = Fleet::of(nodes);
-        let (gate, proxy) = (fleet.gate(), Proxy::on_socket(&fleet.0[0]));
-        let job = fleet.job("-k a", &gate, "true");
-        let urls = fleet.urls().replace(&fleet.0[0].url(), proxy.url());
-        let pause = fleet.run("pause a").env("REDLOCK_RUN_URL", urls).spawn();
+        let redis_servers = Servers::of(nodes);
+        let (gate, proxy) = (redis_servers.gate(), Proxy::on_socket(&redis_servers.0[0]));
+        let job = redis_servers.job("-k a", &gate, "true");
+        let urls = redis_servers.urls().replace(&redis_servers.0[0].url(), proxy.url());
+        let pause = redis_servers.run("pause a").env("REDLOCK_RUN_URL", urls).spawn();
         let requests = || {
             let (sent, mut parser) = (proxy.seen().requests, redis::Parser::new());
             let mut sent = sent.as_slice();
@@ -249,13 +267,13 @@ fn a_late_request_does_not_undo_a_complete_pause() {
         gate.open();
         [job, pause].into_iter().for_each(succeeds);
         let late = requests().swap_remove(0);
-        for server in &fleet.0 {
+        for server in &redis_servers.0 {
             server.redis.send(&late.iter().map(String::as_str).collect::<Vec<_>>());
             // The late request has also written an entry, which would keep runs out for some
             // seconds.
             server.redis.send(&["DEL", "a:intent"]);
         }
-        fleet
+        redis_servers
             .run("-k other -- redlock-run -n -k a true")
             .finish()
             .stderr_contains("is paused")
@@ -265,19 +283,19 @@ fn a_late_request_does_not_undo_a_complete_pause() {
 
 #[test]
 fn a_name_without_any_record_is_paused_with_a_warning_and_never_shown_as_idle() {
-    let fleet = Fleet::of(1);
-    fleet.run("-k nightly true").finish().expect_status(0);
-    let known = fleet.run("pause nightly").finish().any_output();
+    let redis_servers = Servers::of(1);
+    redis_servers.run("-k nightly true").finish().expect_status(0);
+    let known = redis_servers.run("pause nightly").finish().any_output();
     known.check(!known.stderr_text().contains("warning"), "no warning");
-    fleet
+    redis_servers
         .run("pause nighlty")
         .finish()
         .stderr_contains("warning: no run of 'nighlty' is known")
         .expect_status(0);
-    fleet.run("-n -k nighlty true").finish().any_output().expect_status(75);
-    fleet.run("resume nighlty nightly").finish().any_output().expect_status(0);
+    redis_servers.run("-n -k nighlty true").finish().any_output().expect_status(75);
+    redis_servers.run("resume nighlty nightly").finish().any_output().expect_status(0);
     let table = Run::of("script", ["-qec", "redlock-run status", "/dev/null"])
-        .env("REDLOCK_RUN_URL", fleet.urls());
+        .env("REDLOCK_RUN_URL", redis_servers.urls());
     let table = table.env("NO_COLOR", "1").finish().any_output().stdout_text();
     let row = |name: &str| {
         table.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned()
@@ -287,16 +305,16 @@ fn a_name_without_any_record_is_paused_with_a_warning_and_never_shown_as_idle() 
 
 #[test]
 fn a_pause_that_gives_up_names_the_cure_for_a_wait_through_a_third_lock() {
-    let fleet = Fleet::of(1);
-    let gate = fleet.gate();
-    let third = fleet.job("-k third", &gate, "redlock-run -k child true");
-    let parent = fleet.job("-k parent", &gate, "redlock-run -k third true");
-    fleet
+    let redis_servers = Servers::of(1);
+    let gate = redis_servers.gate();
+    let third = redis_servers.job("-k third", &gate, "redlock-run -k child true");
+    let parent = redis_servers.job("-k parent", &gate, "redlock-run -k third true");
+    redis_servers
         .run("pause -w 0 parent child")
         .finish()
         .stderr_contains("pause that lock too")
         .expect_status(75);
-    let pause = fleet.waiting_pause("parent child third");
+    let pause = redis_servers.waiting_pause("parent child third");
     gate.open();
     [third, parent, pause].into_iter().for_each(succeeds);
 }
@@ -305,16 +323,20 @@ fn a_pause_that_gives_up_names_the_cure_for_a_wait_through_a_third_lock() {
 #[test]
 fn a_waiting_pause_does_not_prolong_a_complete_one() {
     for is_short_first in [true, false] {
-        let fleet = Fleet::of(1);
-        let gate = fleet.gate();
-        let parent = fleet.job("-k parent", &gate, "redlock-run -k child true");
-        let short = || succeeds(fleet.run("pause --for 3s child").spawn());
+        let redis_servers = Servers::of(1);
+        let gate = redis_servers.gate();
+        let parent = redis_servers.job("-k parent", &gate, "redlock-run -k child true");
+        let short = || succeeds(redis_servers.run("pause --for 3s child").spawn());
         is_short_first.then(short);
-        let long = fleet.waiting_pause("parent child");
+        let long = redis_servers.waiting_pause("parent child");
         (!is_short_first).then(short);
         gate.open();
         [parent, long].into_iter().for_each(succeeds);
-        fleet.run("-n -k child true").finish().stderr_contains("is paused").expect_status(75);
+        redis_servers
+            .run("-n -k child true")
+            .finish()
+            .stderr_contains("is paused")
+            .expect_status(75);
     }
 }
 

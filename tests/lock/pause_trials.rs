@@ -60,14 +60,14 @@ fn assert_pauses_beside_workers(near: &str, far: &str, dir: &Path) {
 }
 
 /// Servers, and their addresses from near by and from far away.
-struct Fleet {
+struct NearAndFarServers {
     servers: Vec<Server>,
     near: String,
     far: Far,
     far_url: String,
 }
 
-impl Fleet {
+impl NearAndFarServers {
     fn of_nodes(count: usize) -> Self {
         let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
         let near = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
@@ -178,32 +178,33 @@ impl Fleet {
 
 #[test]
 fn no_busy_worker_gets_a_lock_after_the_first_line_on_one_node() {
-    Fleet::of_nodes(1).assert_pauses_beside_workers();
+    NearAndFarServers::of_nodes(1).assert_pauses_beside_workers();
 }
 
 #[test]
 fn no_busy_worker_gets_a_lock_after_the_first_line_on_three_nodes() {
-    Fleet::of_nodes(3).assert_pauses_beside_workers();
+    NearAndFarServers::of_nodes(3).assert_pauses_beside_workers();
 }
 
 #[test]
 fn no_busy_worker_gets_a_lock_after_the_first_line_in_a_cluster() {
-    Fleet::of_cluster().inspect(Fleet::assert_pauses_beside_workers);
+    NearAndFarServers::of_cluster().inspect(NearAndFarServers::assert_pauses_beside_workers);
 }
 
 #[test]
 fn whatever_cuts_a_pause_short_status_shows_and_resume_lifts_what_is_left() {
-    Fleet::of_nodes(1).cut_short_at_each_step(3);
+    NearAndFarServers::of_nodes(1).cut_short_at_each_step(3);
 }
 
 #[test]
 fn whatever_cuts_a_pause_short_on_three_nodes_leaves_nothing_hidden() {
-    Fleet::of_nodes(3).cut_short_at_each_step(trials(1).min(3) as usize);
+    NearAndFarServers::of_nodes(3).cut_short_at_each_step(trials(1).min(3) as usize);
 }
 
 #[test]
 fn whatever_cuts_a_pause_short_in_a_cluster_leaves_nothing_hidden() {
-    Fleet::of_cluster().inspect(|fleet| fleet.cut_short_at_each_step(trials(1).min(3) as usize));
+    NearAndFarServers::of_cluster()
+        .inspect(|sites| sites.cut_short_at_each_step(trials(1).min(3) as usize));
 }
 
 #[test]

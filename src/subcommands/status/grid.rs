@@ -66,7 +66,7 @@ impl TableLayout {
                 } else {
                     truncate_end(text, width)
                 };
-                line += &screen.apply_emphasis(cell.tone, &text);
+                line += &screen.apply_emphasis(cell.emphasis, &text);
                 line += &" ".repeat(width.saturating_sub(text.width()) + SPACES_BETWEEN_COLUMNS);
             }
             line.trim_end().to_owned() + "\n"

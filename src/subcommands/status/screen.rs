@@ -28,12 +28,12 @@ pub(super) enum TextEmphasis {
 #[derive(Clone, Debug, Default)]
 pub(super) struct StyledText {
     pub(super) text: String,
-    pub(super) tone: TextEmphasis,
+    pub(super) emphasis: TextEmphasis,
 }
 
 impl TextEmphasis {
     pub(super) fn cell(self, text: impl Into<String>) -> StyledText {
-        StyledText { text: text.into(), tone: self }
+        StyledText { text: text.into(), emphasis: self }
     }
 }
 
@@ -57,8 +57,8 @@ impl OutputTerminal {
         })
     }
 
-    pub(super) fn apply_emphasis(self, tone: TextEmphasis, text: &str) -> String {
-        let style = match tone {
+    pub(super) fn apply_emphasis(self, emphasis: TextEmphasis, text: &str) -> String {
+        let style = match emphasis {
             _ if !self.has_colour => Style::new(),
             TextEmphasis::Plain => Style::new(),
             TextEmphasis::Heading => Style::new().bold(),
