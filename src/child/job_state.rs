@@ -28,6 +28,8 @@ pub(super) struct JobState {
     pub(super) phase: JobPhase,
     /// Whether the wrapper has received a signal that asked the job to terminate.
     pub(super) wrapper_signalled: bool,
+    /// Whether a plain `stop` has asked the job to terminate.
+    pub(super) was_stopped: bool,
     /// The largest part of the job that is known to have ended.
     pub(super) ended_scope: Option<EndScope>,
     /// The job was sent TERM or KILL because its lease ran out or was lost.

@@ -61,7 +61,7 @@ impl JobParent {
         }
         // Do not reap the guard or the leader: their deaths are noticed elsewhere, and the leader's
         // status is still needed.
-        sys::reap_zombies(&[guard.pid, leader]);
+        sys::reap_zombies(&[guard.pid, leader], |_, _| {});
     }
 
     /// Scans `/proc` and returns all processes of the job.

@@ -51,6 +51,12 @@ impl Process {
         Self::read(pid).is_some_and(|process| process.is_stopped)
     }
 
+    /// Whether the process was forked after `moment`, or in the same clock tick.
+    pub(super) const fn is_newer_than(&self, moment: BootTime) -> bool {
+        // `/proc` counts 100 ticks a second on every processor that we support.
+        self.start_ticks >= moment.nanos_since_boot() / 10_000_000
+    }
+
     /// Whether the process has the name of a run's guard.
     pub(super) fn is_guard(&self) -> bool {
         self.name.as_bytes() == GUARD_PROCESS_NAME.to_bytes()

@@ -10,6 +10,10 @@ use super::shared_state::{SharedState, WorkSessions};
 use crate::clock::BootTime;
 use nix::unistd::{Pid, getsid};
 use std::collections::HashMap;
+use std::time::Duration;
+
+/// How much later than the job a busy machine may let us act on a signal from the terminal.
+const TERMINAL_SIGNAL_DELAY: Duration = Duration::from_secs(1);
 
 /// The session of the process `pid`, or 0 if that is not known.
 pub(super) fn session_of(pid: i32) -> i32 {
@@ -17,11 +21,17 @@ pub(super) fn session_of(pid: i32) -> i32 {
 }
 
 /// Adds the present work sessions of the job of `leader` to the shared state. `parent` is the job's
-/// parent. Gives up at `limit`.
+/// parent. `may_have_signal` means that the terminal has signalled the job already. Gives up at `limit`.
 ///
 /// A signal waits for this function. So it reads only the leaders of sessions and their ancestors,
 /// which is some ten times quicker than a scan of all processes.
-pub(super) fn note_work_sessions(shared: SharedState, parent: i32, leader: i32, limit: BootTime) {
+pub(super) fn note_work_sessions(
+    shared: SharedState,
+    parent: i32,
+    leader: i32,
+    may_have_signal: bool,
+    limit: BootTime,
+) {
     let WorkSessions::Listed(noted) = shared.work_sessions() else { return };
     let Some(leader) = Process::read(leader) else { return };
     let mut young = HashMap::new();
@@ -38,19 +48,29 @@ pub(super) fn note_work_sessions(shared: SharedState, parent: i32, leader: i32, 
         }
     }
     let processes: Vec<_> = young.into_values().collect();
-    shared.set_work_sessions(&attached_sessions(&processes, parent, leader.session, &noted));
+    let recently = BootTime::now() - TERMINAL_SIGNAL_DELAY;
+    let is_new = |it: &Process| may_have_signal && !it.is_dead && it.is_newer_than(recently);
+    shared.set_work_sessions(&attached_sessions(
+        &processes,
+        parent,
+        leader.session,
+        &noted,
+        is_new,
+    ));
 }
 
 /// Returns `noted`, and behind it the sessions whose leaders still descend from the job: from a child
 /// of `parent` that is in the job's session or in a work session.
 ///
 /// A dead leader counts too, because Ctrl-C reaches su as early as it reaches us. But one that has
-/// exited with 0 is the first half of a double fork, which its parent has not reaped.
+/// exited with 0 is the first half of a double fork, which its parent has not reaped. A leader for
+/// which `is_new` holds may be the first half of a service that a trap is starting again.
 pub(super) fn attached_sessions(
     processes: &[Process],
     parent: i32,
     job_session: i32,
     noted: &[i32],
+    is_new: impl Fn(&Process) -> bool,
 ) -> Vec<i32> {
     let by_pid: HashMap<_, _> = processes.iter().map(|process| (process.pid, process)).collect();
     let with_root = |leader: &Process| {
@@ -61,7 +81,10 @@ pub(super) fn attached_sessions(
             .map(|root| (leader.session, root.session))
     };
     let leads_other = |it: &&Process| it.session == it.pid && it.session != job_session;
-    let leaders = processes.iter().filter(leads_other).filter(|leader| !leader.has_succeeded);
+    let leaders = processes
+        .iter()
+        .filter(leads_other)
+        .filter(|leader| !leader.has_succeeded && !is_new(leader));
     let mut pending: Vec<_> = leaders.filter_map(with_root).collect();
     pending.retain(|(session, _)| !noted.contains(session));
     let mut sessions = noted.to_vec();
@@ -74,8 +97,8 @@ pub(super) fn attached_sessions(
 }
 
 /// Returns the sessions that have orphans, none of which is in the session's first process group or
-/// leads a group. No way to start a daemon leaves that behind, but sudo with `use_pty` does. sudo
-/// sees a Ctrl-C or a hang-up before we do, so its session cannot be noted in time.
+/// leads a group. A daemon hardly ever looks like that, but the work behind sudo with `use_pty`
+/// does. sudo sees a Ctrl-C or a hang-up before we do, so its session cannot be noted in time.
 pub(super) fn sessions_of_closed_terminals(
     processes: &[Process],
     parent: i32,
@@ -109,10 +132,14 @@ mod tests {
             process("nginx", 21, 2, 20),
             process("cron", 30, 2, 30),
             process("sh", 31, 30, 31),
+            process("restarted", 50, 10, 50),
             // A session that does not belong to the job.
             process("sshd", 40, 1, 40),
         ];
-        assert_eq!(attached_sessions(&processes, 2, 1, &[7]), [7, 12, 14]);
+        assert_eq!(
+            attached_sessions(&processes, 2, 1, &[7], |leader| leader.pid == 50),
+            [7, 12, 14]
+        );
     }
 
     #[test]

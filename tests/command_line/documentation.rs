@@ -246,7 +246,7 @@ fn check_console_block(reader: &Reader, lines: &str) {
 
 /// The excerpt must be a part of an example that `use_cases` runs, without its comments.
 fn check_yaml_excerpt(lines: &str) {
-    let files = ["github/several-steps.yml", "gitlab/several-steps.yml", "docker/compose.yml"];
+    let files = ["github/several-steps.yml", "docker/compose.yml"];
     let examples = files.map(|file| page(&format!("examples/{file}"))).concat();
     let code: Vec<&str> =
         examples.lines().filter(|line| !line.trim_start().starts_with('#')).collect();

@@ -52,10 +52,24 @@ fn the_run_names_the_program_that_it_kills_and_the_cure() {
     run.signal(SIGTERM);
     let message = format!(
         "redlock-run: sent SIGKILL to 'tail' (pid {program}), which was still running 300ms after \
-         'sh' (pid {shell}) had ended; to give it more time, start it with exec, or raise \
-         --kill-after and --ttl\n"
+         'sh' (pid {shell}) had ended; to give it more time, raise --kill-after and --ttl, \
+         or use exec if it is the last command\n"
     );
     run.finish().stdout(format!("{shell}\n")).stderr(message).expect_signal(SIGTERM);
+}
+
+/// timeout(1) has a process group of its own, which the job's signal has not reached.
+#[test]
+fn a_program_that_a_clean_up_has_started_gets_no_signal() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    let cleans_up = "timeout 20 sh -c \"echo >begun; sleep 3 && echo >clean\"; exit";
+    dir.script("worker", &format!("trap '{cleans_up}' TERM; sleep 600 & echo ready; wait"));
+    let script = "trap 'until [ -e begun ]; do :; done; exit 3' TERM; sh worker & wait";
+    let mut run = sh(&server, &["--kill-after", "5500ms"], script).in_dir(dir.path()).spawn();
+    run.wait_for_stdout("ready\n");
+    run.signal(SIGTERM);
+    run.finish().stdout("ready\n").expect_status(3);
+    assert!(dir.has("clean"));
 }
 
 /// The time limit ends with the command, and so must not stand in the way of a later request.

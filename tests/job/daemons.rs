@@ -88,15 +88,30 @@ fn a_service_that_the_trap_starts_again_survives() {
 /// A HUP that the job survives is no request to end.
 #[test]
 fn a_process_that_becomes_a_daemon_after_a_reload_survives() {
+    for is_forwarded in [true, false] {
+        let (server, dir) = (Server::start(), JobDir::new());
+        let first_half = format!("{BYSTANDER} & until [ -e reloaded ]; do :; done");
+        let script = format!(
+            "trap 'echo >reloaded' HUP; setsid sh -c '{first_half}' & wait; wait; exec tail -f /dev/null"
+        );
+        let mut run = sh(&server, &[], &script).in_dir(dir.path()).spawn();
+        let daemon = dir.one("sleep");
+        run.signal(SIGHUP);
+        let leader = dir.one("tail");
+        if is_forwarded { run.wrapper() } else { leader }.signal(SIGTERM);
+        run.finish().expect_signal(SIGTERM);
+        untouched(&daemon);
+    }
+}
+
+/// On a terminal, this would look like the work behind sudo.
+#[test]
+fn a_daemon_in_the_process_group_of_a_dead_launcher_survives() {
     let (server, dir) = (Server::start(), JobDir::new());
-    let first_half = format!("{BYSTANDER} & until [ -e reloaded ]; do :; done");
-    let script = format!(
-        "trap 'echo >reloaded' HUP; setsid sh -c '{first_half}' & wait; wait; exec tail -f /dev/null"
-    );
-    let mut run = sh(&server, &[], &script).in_dir(dir.path()).spawn();
-    let daemon = dir.one("sleep");
-    run.signal(SIGHUP);
-    dir.one("tail");
+    let script =
+        format!("setsid sh -c 'timeout 5 sh -c \"{BYSTANDER} &\"; :'; exec tail -f /dev/null");
+    let mut run = sh(&server, &["--kill-after", "1s"], &script).in_dir(dir.path()).spawn();
+    let (daemon, _) = (dir.one("sleep"), dir.one("tail"));
     run.signal(SIGTERM);
     run.finish().expect_signal(SIGTERM);
     untouched(&daemon);

@@ -164,6 +164,24 @@ fn the_wrapper_enforces_it_while_the_guard_hangs() {
 }
 
 #[test]
+fn the_wrapper_enforces_it_if_the_guard_hangs_after_the_command_has_died_of_it() {
+    let Some(freezer) = Freezer::new() else { return };
+    let (server, dir) = (Server::start(), JobDir::new());
+    let options = ["--time-limit", "1s", "--kill-after", "2s"];
+    let script = "echo $$; (trap '' TERM; exec sleep 600) & wait";
+    let mut run = sh(&server, &options, script).in_dir(dir.path()).spawn();
+    let (leader, worker, guard) = (run.job(), dir.one("sleep"), guard_of(&run.wrapper()));
+    wait_until("the guard has seen the leader's end", SOON, || {
+        leader.is_dead() && guard.state() == 'S'
+    });
+    freezer.take(&guard);
+    freezer.freeze();
+    assert_held_until_dead(&server, &[worker]);
+    drop(freezer);
+    run.finish().stderr_contains("sent SIGKILL to 'sleep'").any_output().expect_status(124);
+}
+
+#[test]
 fn it_holds_after_the_lock_was_lost_with_on_lost_warn() {
     let server = Server::start();
     let options =

@@ -117,8 +117,11 @@ fn a_slow_scan_of_proc_does_not_delay_the_kill() {
     if !container::possible() {
         return;
     }
-    // The scan before TERM is slow; or the one after the job's first process has ended.
-    for slow_down in ["touch slow", "trap 'touch slow; exit' TERM"] {
+    // The scan before TERM is slow; or the one after the job's first process has ended; or every
+    // scan but the first, which has found a daemon.
+    let later =
+        "setsid sleep 600 & { sleep 0.5; touch slow ready; exec sleep 600; } & kill -KILL $$";
+    for slow_down in ["touch slow", "trap 'touch slow; exit' TERM", later] {
         let (server, dir) = (Server::start(), JobDir::new());
         let job = format!(
             "trap '' TERM; exec 9>alive; flock 9; sleep 600 & {slow_down}; touch ready; wait"

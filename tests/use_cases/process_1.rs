@@ -71,7 +71,7 @@ fn the_script_with_a_sidecar_passes_term_on_and_stops_the_sidecar_last() {
         return;
     }
     let (server, dir) = (Server::start(), JobDir::new());
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guide/containers.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/limits.md");
     let page = fs::read_to_string(page).expect("the page");
     let script =
         page.split("```").find(|block| block.contains("quitquitquit")).expect("the script");

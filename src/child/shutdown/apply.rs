@@ -5,6 +5,7 @@ use super::rules::{DueSignals, Ending, Signalled, due_signals};
 use super::{SentKill, Shutdown};
 use crate::child::end::KillReason;
 use crate::child::message::Report;
+use crate::child::process::Process;
 use crate::child::sessions::attached_sessions;
 use crate::child::shared_state::EndScope;
 use crate::child::sys;
@@ -71,12 +72,10 @@ impl Shutdown {
         if !to_signal.is_empty() && ending.scope == EndScope::Group {
             // The signal may reach a launcher such as su, which then ends only its own shell.
             let noted: Vec<_> = self.work_sessions.iter().copied().collect();
-            self.work_sessions.extend(attached_sessions(
-                &processes,
-                layout.parent,
-                layout.session,
-                &noted,
-            ));
+            let is_clean_up = |leader: &Process| self.ledger.has_signal(leader.pid);
+            let found =
+                attached_sessions(&processes, layout.parent, layout.session, &noted, is_clean_up);
+            self.work_sessions.extend(found);
             self.pace.scan_soon(now);
         }
         self.send_termination_signal(ending, &to_signal);

@@ -3,9 +3,10 @@
 use super::Shutdown;
 use super::positions::JobLayout;
 use super::rules::{Ending, Signalled};
+use crate::child::launch::JobGroup;
 use crate::child::process::{self, Process};
 use crate::child::sessions::{session_of, sessions_of_closed_terminals};
-use crate::child::shared_state::{EndScope, SentSignal};
+use crate::child::shared_state::{EndScope, SentSignal, WorkSessions};
 use crate::clock::BootTime;
 use nix::unistd::getpid;
 use std::collections::BTreeSet;
@@ -56,13 +57,20 @@ impl Shutdown {
 
     /// The work sessions whose leaders have died.
     fn leaderless_sessions(&mut self, processes: &[Process], parent: i32) -> Vec<i32> {
-        self.work_sessions.extend(sessions_of_closed_terminals(processes, parent));
+        if self.plan.group == JobGroup::Shared {
+            self.work_sessions.extend(sessions_of_closed_terminals(processes, parent));
+        }
         // A signal that went straight to su has killed su's shell, unseen by the wrapper.
         let is_killed_leader = |it: &&Process| {
             it.parent == parent && it.pid == it.session && process::is_dying(it.pid)
         };
         self.work_sessions.extend(processes.iter().filter(is_killed_leader).map(|it| it.session));
-        let noted = self.plan.shared.work_sessions();
+        // What the wrapper has noted for a signal that the job has survived is out of date.
+        let shared = self.plan.shared;
+        let is_current =
+            self.leader_end.is_none_or(|end| end.may_follow_from(shared.last_signal()));
+        let noted =
+            if is_current { shared.work_sessions() } else { WorkSessions::Listed(Vec::new()) };
         let is_noted =
             |session: &i32| noted.contains(*session) || self.work_sessions.contains(session);
         // A launcher may exit without waiting for the session's leader, which it has just killed.
@@ -83,12 +91,17 @@ impl Shutdown {
         layout: &JobLayout,
     ) {
         let Some(end) = self.leader_end.filter(|_| scope == EndScope::Group) else {
-            return self.ledger.update(processes, self.leader, |_| Signalled::No);
+            return self.ledger.update(processes, self.leader, BootTime::NEVER, |_| Signalled::No);
         };
         let known = end.group_is_signalled(self.plan.shared.last_signal());
         self.group_signalled = self.group_signalled.max(known);
         let group = self.job_group();
-        self.ledger.update(processes, self.leader, |process| {
+        let sent_at = if known == Signalled::Yes {
+            self.plan.shared.last_signal_at()
+        } else {
+            BootTime::NEVER
+        };
+        self.ledger.update(processes, self.leader, sent_at, |process| {
             if process.group == group {
                 self.group_signalled
             } else if process.session != layout.session && process.group != process.session {

@@ -3,6 +3,7 @@
 
 use super::rules::Signalled;
 use crate::child::process::Process;
+use crate::clock::BootTime;
 use std::collections::{HashMap, HashSet};
 
 #[derive(Default)]
@@ -15,25 +16,30 @@ pub(super) struct SignalLedger {
 
 impl SignalLedger {
     /// Replaces the entries by those of a new scan, in which parents come before their children.
-    /// `at_least` tells what is known about a process from other sources.
+    /// `at_least` tells what is known about a process from a signal that others sent at `sent_at`.
     ///
-    /// A new child counts as its parent does, because what a signalled process starts is a part of
-    /// its clean-up. The children of `leader` do not, because of `--signal-main`.
+    /// A child that was forked after its parent's signal counts as the parent does, because it is a
+    /// part of the clean-up. The children of `leader` do not, because of `--signal-main`.
     pub(super) fn update(
         &mut self,
         processes: &[Process],
         leader: i32,
+        sent_at: BootTime,
         at_least: impl Fn(&Process) -> Signalled,
     ) {
         let id = |process: &Process| (process.pid, process.start_ticks);
         let old: HashMap<_, _> =
             self.entries.iter().map(|(old, state)| (id(old), *state)).collect();
-        let mut remembered = HashMap::new();
+        // For each process, its state without and with `at_least`.
+        let mut states = HashMap::new();
         let entry = |process: &Process| {
-            let inherited = remembered.get(&process.parent).filter(|_| process.parent != leader);
-            let state = *old.get(&id(process)).or(inherited).unwrap_or(&self.new_orphans);
-            remembered.insert(process.pid, state);
-            (*process, state.max(at_least(process)))
+            let parent = states.get(&process.parent).filter(|_| process.parent != leader);
+            let inherited = parent
+                .map(|(without, with)| if process.is_newer_than(sent_at) { with } else { without });
+            let remembered = *old.get(&id(process)).or(inherited).unwrap_or(&self.new_orphans);
+            let state = remembered.max(at_least(process));
+            states.insert(process.pid, (remembered, state));
+            (*process, state)
         };
         self.entries = processes.iter().map(entry).collect();
     }
@@ -58,7 +64,7 @@ impl SignalLedger {
     /// Notes that the process `pid` has exited, and was not killed. If it has had the signal, it
     /// may have forwarded the signal first.
     pub(super) fn note_exit(&mut self, pid: i32) {
-        if !self.entries.iter().any(|(known, state)| known.pid == pid && *state == Signalled::Yes) {
+        if !self.has_signal(pid) {
             return;
         }
         self.new_orphans = self.new_orphans.max(Signalled::Perhaps);
@@ -71,6 +77,10 @@ impl SignalLedger {
         }
     }
 
+    pub(super) fn has_signal(&self, pid: i32) -> bool {
+        self.entries.iter().any(|(known, state)| known.pid == pid && *state == Signalled::Yes)
+    }
+
     pub(super) fn has_unsignalled_child(&self, pid: i32) -> bool {
         self.entries.iter().any(|(child, state)| child.parent == pid && *state == Signalled::No)
     }
@@ -79,7 +89,7 @@ impl SignalLedger {
 #[cfg(test)]
 mod tests {
     use super::Signalled::{No, Perhaps, Yes};
-    use super::{Process, SignalLedger, Signalled};
+    use super::{BootTime, Process, SignalLedger, Signalled};
 
     const LEADER: i32 = 10;
 
@@ -87,7 +97,9 @@ mod tests {
     fn scan(ledger: &mut SignalLedger, family: &[(i32, i32)], known: &[i32]) -> Vec<Signalled> {
         let process = |&(pid, parent): &(i32, i32)| Process::for_test("sh", pid, parent, 1, 1);
         let processes: Vec<_> = family.iter().map(process).collect();
-        ledger.update(&processes, LEADER, |it| if known.contains(&it.pid) { Yes } else { No });
+        ledger.update(&processes, LEADER, BootTime::NEVER, |it| {
+            if known.contains(&it.pid) { Yes } else { No }
+        });
         (0..family.len()).map(|index| ledger.get(index)).collect()
     }
 

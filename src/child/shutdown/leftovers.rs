@@ -24,17 +24,19 @@ impl LeaderEnd {
         matches!(self.status, JobStatus::Killed(signal) if signal != libc::SIGPIPE)
     }
 
-    /// Whether the rest of the group has had a termination signal. `last` is the last one that the
-    /// wrapper knows of, which may be an old one that the job has survived.
+    /// Whether the `last` signal that the wrapper knows of may be why the job has to end. It is not
+    /// if the job has survived that signal, and something else has killed the leader.
+    pub(super) fn may_follow_from(self, last: Option<SentSignal>) -> bool {
+        let Some(SentSignal::ToGroup(signal) | SentSignal::ToLeader(signal)) = last else {
+            return false;
+        };
+        self.was_asked || !self.ends_the_job() || self.status == JobStatus::Killed(signal)
+    }
+
+    /// Whether the rest of the group has had a termination signal.
     pub(super) fn group_is_signalled(self, last: Option<SentSignal>) -> Signalled {
         match (self.status, last) {
-            (status, Some(SentSignal::ToGroup(signal)))
-                if self.was_asked
-                    || !self.ends_the_job()
-                    || status == JobStatus::Killed(signal) =>
-            {
-                Signalled::Yes
-            }
+            (_, Some(SentSignal::ToGroup(_))) if self.may_follow_from(last) => Signalled::Yes,
             (JobStatus::Exited(_), _) => Signalled::Perhaps,
             // The signal has not come through the wrapper, so it may have gone to the whole group.
             (JobStatus::Killed(signal), _)

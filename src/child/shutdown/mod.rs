@@ -23,10 +23,11 @@ mod positions;
 mod rules;
 mod triggers;
 
-use super::end::{JobStatus, KillReason};
+use super::end::{JobStatus, KillReason, TYPICAL_EXIT_TIME};
 use super::launch::{JobGroup, JobPlan};
 use super::message::Report;
 use super::process::Process;
+use super::sessions::session_of;
 use super::shared_state::EndScope;
 use super::sys;
 use super::tree::{NonJobChildren, ProcessTree};
@@ -161,11 +162,11 @@ impl Shutdown {
     }
 
     /// Sends the termination signal because a trigger has fired, and CONT so that stopped processes
-    /// can act on it. If the scan lasts until KILL is due, only the leader and its group get them.
+    /// can act on it. If the scan lasts until KILL is due, only the known processes get them.
     fn terminate_whole_job(&mut self, now: BootTime, send_report: &mut dyn FnMut(Report)) {
         // Every process gets this signal, even if it has survived one from a plain `stop`.
         self.ledger = SignalLedger::default();
-        if !self.scan(now, self.triggers.deadline()) {
+        if !self.scan(now, self.triggers.deadline()) && self.tree.members().is_empty() {
             self.tree = ProcessTree::of_child(self.leader);
         }
         self.apply_rules(send_report);
@@ -239,13 +240,13 @@ impl Shutdown {
             send_report(Report::Stopped(signal));
         }
         let Some(status) = sys::peek_exit_status(self.leader) else {
-            return sys::reap_zombies(&[self.leader]);
+            return self.reap_orphans_of_living_leader();
         };
         let shared = self.plan.shared;
         let was_asked = shared.scope_that_must_end() != EndScope::Leader;
         let end = LeaderEnd { at: BootTime::now(), status, was_asked };
         self.leader_end = Some(end);
-        shared.cancel_time_limit();
+        self.triggers.note_leader_end();
         if end.ends_the_job() {
             shared.require_end(EndScope::Group);
         }
@@ -254,6 +255,21 @@ impl Shutdown {
         }
         self.pace.scan_at(end.at);
         send_report(Report::Ended(status));
+    }
+
+    /// A script may outlive its su after Ctrl-C. The session of a shell that su has killed then counts,
+    /// as it would after the leader's end.
+    fn reap_orphans_of_living_leader(&mut self) {
+        let shared = self.plan.shared;
+        sys::reap_zombies(&[self.leader], |pid, status| {
+            if matches!(status, JobStatus::Killed(_))
+                && shared.last_signal().is_some()
+                && BootTime::now() < shared.last_signal_at() + TYPICAL_EXIT_TIME
+                && session_of(pid) == pid
+            {
+                self.work_sessions.insert(pid);
+            }
+        });
     }
 
     fn all_ended(&self) -> bool {

@@ -34,6 +34,14 @@ impl Triggers {
         self.is_abandoned = true;
     }
 
+    /// Cancels a time limit that has not been reached. The wrapper needs one that has, in case the
+    /// guard hangs before its KILL.
+    pub(super) fn note_leader_end(&self) {
+        if self.cutoff.is_none() {
+            self.plan.shared.cancel_time_limit();
+        }
+    }
+
     /// Makes KILL due now.
     pub(super) fn note_guard_death(&mut self) {
         self.plan.shared.require_job_dead_by(BootTime::now());

@@ -183,7 +183,8 @@ impl Job {
         let leader = self.pid();
         let has_job = self.parent.may_signal(leader);
         if has_job {
-            self.note_work_sessions(leader);
+            self.note_work_sessions(leader, false);
+            self.state.was_stopped = true;
             self.plan.shared.require_end(EndScope::Group);
             self.forwarder.send_signal(signal, leader);
             if Process::is_stopped(leader) {
@@ -195,16 +196,23 @@ impl Job {
     }
 
     /// Call this before the job gets a signal that may end it.
-    fn note_work_sessions(&self, leader: i32) {
+    fn note_work_sessions(&self, leader: i32, is_from_terminal: bool) {
         let shared = self.plan.shared;
-        let is_ending = shared.scope_that_must_end() != EndScope::Leader
+        let is_ending = self.state.wrapper_signalled
+            || self.state.was_stopped
             || self.last_termination_request.is_some_and(TerminationRequest::may_still_take_effect);
         if !is_ending {
             // The job has survived any earlier signal, so a session of that time may have become a
             // daemon since.
             shared.set_work_sessions(&[]);
         }
-        note_work_sessions(shared, self.parent.pid(), leader, self.plan.scan_limit());
+        note_work_sessions(
+            shared,
+            self.parent.pid(),
+            leader,
+            is_from_terminal,
+            self.plan.scan_limit(),
+        );
     }
 
     /// Ends the whole job as at a time limit. Returns false if there is no job yet.
@@ -401,9 +409,10 @@ impl Job {
         arrived.retain(|arrived| !arrived.is_child_state_change());
         let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
         if let Some(leader) = reachable
-            && arrived.iter().any(|arrived| may_request_termination(arrived.signal))
+            && let Some(first) =
+                arrived.iter().find(|arrived| may_request_termination(arrived.signal))
         {
-            self.note_work_sessions(leader);
+            self.note_work_sessions(leader, first.sender.is_none());
         }
         let not_in_group = starting || self.holds_start;
         let requests =

@@ -62,12 +62,15 @@ pub(in crate::child) fn reap_zombie(child: i32) -> Option<JobStatus> {
     poll_child_change(libc::P_PID, child, libc::WEXITED).map(ChildChange::exit_status)
 }
 
-/// Reaps dead children, stopping at the first one that is in `keep`.
-pub(in crate::child) fn reap_zombies(keep: &[i32]) {
-    while let Some(ChildChange { pid, .. }) =
-        poll_child_change(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
+/// Reaps dead children, stopping at the first one that is in `keep`. Calls `inspect` for each while
+/// it is still a zombie.
+pub(in crate::child) fn reap_zombies(keep: &[i32], mut inspect: impl FnMut(i32, JobStatus)) {
+    while let Some(change) = poll_child_change(libc::P_ALL, 0, libc::WEXITED | libc::WNOWAIT)
+        && let pid = change.pid
+        && !keep.contains(&pid)
     {
-        if keep.contains(&pid) || reap_zombie(pid).is_none() {
+        inspect(pid, change.exit_status());
+        if reap_zombie(pid).is_none() {
             return;
         }
     }
