@@ -28,12 +28,12 @@ impl Three {
     }
 
     /// Starts a run that will not renew its lease during the test, and waits until each node has
-    /// its lock.
+    /// its lock. A second script follows the grant, and would restore a key that the test deletes.
     fn hold(&self, script: &str) -> Running {
         let mut run = self.run(&["--key", KEY, "--ttl", "10m", "--", "sh", "-c", script]).spawn();
         run.job();
         wait_until("all nodes have the lock", SOON, || {
-            self.servers.iter().all(|it| it.redis.exists(KEY))
+            self.servers.iter().all(|it| it.redis.calls("eval") >= 2 && it.redis.exists(KEY))
         });
         run
     }

@@ -8,6 +8,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use crate::support::certificates::Certificates;
+use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, KEY, sh};
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
@@ -178,6 +179,9 @@ fn a_password_from_a_pipe_is_remembered() {
 
 #[test]
 fn a_holder_rereads_a_rotated_ca_certificate() {
+    if !Flavour::Redis7.needed_to("replace its certificate and its key at once") {
+        return;
+    }
     let Some(files) = Certificates::make() else {
         return;
     };
