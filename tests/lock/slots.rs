@@ -12,12 +12,12 @@ use crate::support::{JobDir, Run, Running, Server, trials, wait_until};
 /// Counts concurrent jobs: locks the first free file of `1` to `9`, and appends its number to
 /// `seen`. The kernel releases that lock even if the job is killed.
 const COUNTS_JOBS: &str = r#"
+echo "$REDLOCK_RUN_SLOT" >>slots # first, because a job that is killed later may still take a place
 for place in 1 2 3 4 5 6 7 8 9; do
     exec 9>"$place"
     flock -n 9 && break
 done
 echo "$place" >>seen
-echo "$REDLOCK_RUN_SLOT" >>slots
 until grep -qx 3 seen; do sleep 0.05; done # so three meet, however slow the machine is
 sleep 0.1"$(($$ % 10))"
 "#;
