@@ -127,15 +127,14 @@ impl Progress {
             );
             return Ok(SLOW_POLL);
         }
-        let left: i64 =
-            redis::cmd("PTTL").arg(KEY).query(redis).map_err(|error| setup_error(&error))?;
+        let left: i64 = query(redis::cmd("PTTL").arg(KEY), redis)?;
         fixture.watch.closely(left < WATCH_CLOSELY_BELOW);
         if left > POLL_FAST_BELOW {
             return Ok(SLOW_POLL);
         }
         let mut set = redis::cmd("SET");
         set.arg(KEY).arg(FOREIGN).arg("NX").arg("PX").arg(FOREIGN_TTL);
-        let taken: Option<String> = set.query(redis).map_err(|error| setup_error(&error))?;
+        let taken: Option<String> = query(&set, redis)?;
         if taken.is_some() {
             self.taken_by = Some(Moment::now());
             self.both_were_stopped = fixture.both_are_stopped();
@@ -234,6 +233,19 @@ fn reach_anchor(fixture: &mut Fixture<'_>) -> Result<(), TrialError> {
 
 fn pids(fixture: &Fixture<'_>) -> Vec<i32> {
     fixture.tree.living().iter().map(|process| process.pid).collect()
+}
+
+/// Blocks SIGCHLD meanwhile, because the child of another trial would otherwise interrupt the read.
+/// The command cannot simply be repeated, because a second `SET NX` has another answer.
+fn query<T: redis::FromRedisValue>(
+    command: &redis::Cmd,
+    redis: &mut redis::Connection,
+) -> Result<T, TrialError> {
+    let children = nix::sys::signal::SigSet::from(nix::sys::signal::Signal::SIGCHLD);
+    let _ = children.thread_block();
+    let reply = command.query(redis);
+    let _ = children.thread_unblock();
+    reply.map_err(|error| setup_error(&error))
 }
 
 /// Reports a Redis error as a failure of the test setup, not of the program under test.
