@@ -5,21 +5,18 @@
 //! kills the job; if the guard dies, the wrapper takes over its work. The loop neither talks to
 //! Redis nor prints: it returns a [`JobEvent`] to the caller.
 
+mod requests;
 mod takeover;
 
 use super::backstop::LateGuardTracker;
 use super::descriptors;
-use super::end::{
-    JobEnd, JobEndReason, KillReason, NamedProcess, TYPICAL_EXIT_TIME, TerminationTrigger,
-};
-use super::forward::{SignalForwarder, may_request_termination};
+use super::end::{JobEnd, JobEndReason, KillReason, NamedProcess, TerminationTrigger};
+use super::forward::SignalForwarder;
 use super::job_state::{JobPhase, JobState, UNKILLABLE_TIMEOUT};
 use super::launch::{JobGroup, JobPlan};
 use super::message::Report;
 use super::parent::JobParent;
 use super::process::Process;
-use super::sessions::note_work_sessions;
-use super::shared_state::{EndScope, StartBlocker};
 use super::signals::{ReceivedSignal, Signals};
 use super::sys::{self, BootTimeTimer};
 use super::terminal::Terminal;
@@ -42,14 +39,6 @@ struct TerminationRequest {
     arrived_at: BootTime,
 }
 
-impl TerminationRequest {
-    /// Whether the job may still be ending because of this signal. After HUP, a job that lives on
-    /// has reloaded its configuration.
-    fn may_still_take_effect(self) -> bool {
-        self.signal != libc::SIGHUP && BootTime::now() < self.arrived_at + TYPICAL_EXIT_TIME
-    }
-}
-
 pub struct Job {
     plan: JobPlan,
     parent: JobParent,
@@ -63,7 +52,7 @@ pub struct Job {
     report_survival_at: BootTime,
     snapshot: TreeSnapshot,
     /// Whether the job's process is still waiting for the wrapper's permission to exec
-    /// ([`StartBlocker::Wrapper`]).
+    /// (`StartBlocker::Wrapper`).
     holds_start: bool,
     /// When to release the caller's descriptors.
     release_descriptors_at: BootTime,
@@ -172,47 +161,6 @@ impl Job {
     pub fn end_for_lost_lock(&self, grace: Duration) {
         self.plan.shared.require_job_dead_by(BootTime::now() + grace);
         self.parent.wake_guard();
-    }
-
-    /// Sends `signal` to the job for `redlock-run stop`, and requires the job's whole process group
-    /// to end. Returns false if the job has not started yet.
-    ///
-    /// This does not set [`JobEnd::wrapper_signalled`], because unlike a signal to the wrapper, a
-    /// stop request does not suggest that the host is going down.
-    pub fn stop(&mut self, signal: i32) -> bool {
-        let leader = self.pid();
-        let has_job = self.parent.may_signal(leader);
-        if has_job {
-            self.note_work_sessions(leader, false);
-            self.state.was_stopped = true;
-            self.plan.shared.require_end(EndScope::Group);
-            self.forwarder.send_signal(signal, leader);
-            if Process::is_stopped(leader) {
-                sys::send_signal(leader, libc::SIGCONT);
-            }
-            self.parent.wake_guard();
-        }
-        has_job
-    }
-
-    /// Call this before the job gets a signal that may end it.
-    fn note_work_sessions(&self, leader: i32, is_from_terminal: bool) {
-        let shared = self.plan.shared;
-        let is_ending = self.state.wrapper_signalled
-            || self.state.was_stopped
-            || self.last_termination_request.is_some_and(TerminationRequest::may_still_take_effect);
-        if !is_ending {
-            // The job has survived any earlier signal, so a session of that time may have become a
-            // daemon since.
-            shared.set_work_sessions(&[]);
-        }
-        note_work_sessions(
-            shared,
-            self.parent.pid(),
-            leader,
-            is_from_terminal,
-            self.plan.scan_limit(),
-        );
     }
 
     /// Ends the whole job as at a time limit. Returns false if there is no job yet.
@@ -382,71 +330,5 @@ impl Job {
         {
             self.events.push_back(JobEvent::Killed(process, reason));
         }
-    }
-
-    /// Handles all pending signals. Returns whether SIGCHLD was among them.
-    fn handle_signals(&mut self, signals: &mut Signals) -> bool {
-        let mut arrived = signals.take_all();
-        if let JobParent::Guard(guard) = &self.parent {
-            // A SIGCONT from the guard is meant for the wrapper only: do not forward it.
-            arrived.retain(|arrived| {
-                (arrived.signal, arrived.sender) != (libc::SIGCONT, Some(guard.pid))
-            });
-        }
-        if !self.holds_start {
-            // Read reports after signals: if the job has still not started, it cannot have received
-            // these signals through its process group.
-            self.receive_reports();
-        }
-        let starting = matches!(self.state.phase, JobPhase::Starting);
-        let leader = self.pid();
-        let child_changed = arrived.iter().any(|arrived| arrived.signal == libc::SIGCHLD);
-        // Check for a stopped guard after SIGCHLD, and also while the job is starting. The wait for
-        // the lock discards SIGCHLD, so the guard may have been stopped unnoticed.
-        if child_changed || starting {
-            self.parent.resume_guard_and_reap_orphans(leader);
-        }
-        arrived.retain(|arrived| !arrived.is_child_state_change());
-        let reachable = Some(leader).filter(|leader| self.parent.may_signal(*leader));
-        if let Some(leader) = reachable
-            && let Some(first) =
-                arrived.iter().find(|arrived| may_request_termination(arrived.signal))
-        {
-            self.note_work_sessions(leader, first.sender.is_none());
-        }
-        let not_in_group = starting || self.holds_start;
-        let requests =
-            self.forwarder.forward(arrived, not_in_group, reachable, self.terminal.as_ref());
-        if self.holds_start && !starting {
-            // The job has joined the wrapper's process group and the earlier signals have been
-            // forwarded, so let the job exec. A standard signal that reached the job both directly
-            // and through us is delivered only once, because the job still blocks all signals and
-            // the kernel merges the two.
-            self.holds_start = false;
-            self.plan.shared.unblock_job_start(StartBlocker::Wrapper);
-        }
-        for signal in requests {
-            let hung_up =
-                signal == libc::SIGHUP && self.terminal.as_ref().is_some_and(Terminal::is_hung_up);
-            if signal == libc::SIGTERM || hung_up || matches!(self.state.phase, JobPhase::Ended(..))
-            {
-                self.record_termination_request();
-            } else {
-                // This signal may not end the job: a daemon reloads on HUP, and a prompt discards
-                // its line on INT. Remember the signal, and decide from the job's exit status
-                // whether it was a request to terminate.
-                self.last_termination_request =
-                    Some(TerminationRequest { signal, arrived_at: BootTime::now() });
-            }
-        }
-        child_changed
-    }
-
-    /// Records that a signal asked the job to terminate. Its whole group must then end, not only
-    /// the leader.
-    fn record_termination_request(&mut self) {
-        self.state.wrapper_signalled = true;
-        self.plan.shared.require_end(EndScope::Group);
-        self.parent.wake_guard();
     }
 }
