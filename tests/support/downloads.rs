@@ -94,13 +94,10 @@ pub(crate) fn home(name: &str) -> PathBuf {
 }
 
 /// Runs `make` unless the installation in `home` works already, and returns whether it works. A
-/// file lock keeps two test processes from installing at the same time.
+/// file lock keeps other tests from installing it too, or from using a file that is half written.
 pub(crate) fn once(home: &Path, works: impl Fn() -> bool, make: impl FnOnce() -> bool) -> bool {
     static TRIED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let is_first_try = || TRIED.lock().expect("not poisoned").insert(home.to_owned());
-    if works() {
-        return true;
-    }
     let mut lock = home.as_os_str().to_owned();
     lock.push(".lock");
     let lock = fs::File::create(lock).expect("a file under the target directory");
