@@ -110,7 +110,8 @@ impl RenewalTimer {
     /// Returns what the renewer does after this `wakeup`.
     ///
     /// A renewal that is due is never replaced by a check, because constant notifications would
-    /// then let the lease run out.
+    /// then let the lease run out. It also comes before the record of the run's start, because it
+    /// would otherwise spend its timeout on the reply to that record.
     pub(super) fn task_after_wakeup(
         &self,
         wakeup: Wakeup,
@@ -122,7 +123,9 @@ impl RenewalTimer {
             _ if now >= lease.term_at && self.at_lease_end == JobAtLeaseEnd::JobEnds => {
                 RenewerTask::Quit
             }
-            Wakeup::Timer if now >= self.start_record_time(start_record_due) => {
+            Wakeup::Timer
+                if (self.start_record_time(start_record_due)..self.next_renewal).contains(&now) =>
+            {
                 RenewerTask::RecordStart
             }
             Wakeup::Notification if now < lease.renew_at => RenewerTask::Check,
@@ -239,6 +242,7 @@ mod tests {
             ("reader", "4000 timer ok", "Renew-unsubscribed", 8000..=8000),
             ("records", "", "", 100..=100),
             ("records", "100 timer ok", "RecordStart", 4000..=4000),
+            ("records", "4000 timer ok, 4010 timer ok", "Renew RecordStart", 12_066..=12_067),
             ("records", "200 notified ok", "Check", 100..=100),
             ("records", "200 notified fails, 200 timer ok", "Check Renew-unsubscribed", 100..=100),
             ("", "4000 timer ok, 5000 notified ok", "Renew Check", 12_066..=12_067),
