@@ -2,14 +2,17 @@
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
+use std::os::unix::thread::JoinHandleExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use nix::sys::termios::LocalFlags;
 
 use crate::support::bash::Bash;
 use crate::support::proc::{open_files, status_field};
-use crate::support::wait::SOON;
+use crate::support::wait::{SOON, stays};
 use crate::support::{Client, Mode, Outcome, Process, Proxy, Run, Server, wait_until};
 
 /// Applies `assertion` to a run of `sh -c script`, and returns its panic message.
@@ -87,6 +90,25 @@ fn the_proxy_forwards_injects_faults_and_counts_connections() {
     assert!(client.try_query::<String>(&["PING"]).is_err());
     proxy.set(Mode::Trickle(Duration::from_millis(1)));
     assert_eq!(client.get("a").as_deref(), Some("2"));
+}
+
+#[test]
+fn a_query_that_a_signal_interrupts_is_executed_once() {
+    // Without a handler, the signal would not interrupt anything.
+    signal_hook::flag::register(libc::SIGURG, Arc::default()).expect("a handler");
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    proxy.set(Mode::HoldReplies);
+    let client = Client::new(proxy.url().into(), None);
+    let query = thread::spawn(move || client.query::<u64>(&["INCR", "a"]));
+    wait_until("Redis has executed the request", SOON, || server.redis.exists("a"));
+    stays("the request is not repeated", Duration::from_millis(100), || {
+        // SAFETY: the thread has not been joined, so its id is valid.
+        unsafe { libc::pthread_kill(query.as_pthread_t(), libc::SIGURG) };
+        proxy.seen().connections == 1
+    });
+    proxy.set(Mode::Pass);
+    assert_eq!(query.join().expect("a reply"), 1);
 }
 
 #[test]

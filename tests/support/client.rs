@@ -2,12 +2,32 @@
 //! `CLIENT KILL` do not affect the test itself.
 
 use std::fmt::{Debug, Write as _};
+use std::io::{self, Read, Write as _};
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use redis::{Connection, FromRedisValue, IntoConnectionInfo as _, RedisResult, ToRedisArgs};
+use socket2::Socket;
 
 /// Makes a query to a stopped server fail instead of hanging the test.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A socket whose reads go on after EINTR, which a socket with a timeout can get from another test's
+/// SIGCHLD. That signal normally goes to the thread that started the child, but to any thread while
+/// that one blocks signals to spawn.
+struct Uninterrupted(Socket);
+
+impl Read for Uninterrupted {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.0.read(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                done => return done,
+            }
+        }
+    }
+}
 
 /// A server's URL and password.
 #[derive(Clone, Debug)]
@@ -36,21 +56,36 @@ impl Client {
         Ok(connection)
     }
 
-    /// Sends one command and returns the reply, errors included.
+    /// Sends one command and returns the reply, errors included. The command is sent only once,
+    /// even if a signal interrupts the wait for its reply.
     pub(crate) fn try_query<T: FromRedisValue>(
         &self,
         words: &[impl ToRedisArgs],
     ) -> RedisResult<T> {
-        let query = || redis::Cmd::new().arg(words).query(&mut self.connect()?);
-        // Retry on EINTR, which a socket with a timeout can get from another test's SIGCHLD. That
-        // signal normally goes to the thread that started the child, but to any thread while that
-        // one blocks signals to spawn.
-        loop {
-            match query() {
-                Err(error) if error.to_string().contains("Interrupted system call") => {}
-                done => return done,
-            }
+        let mut socket = self.open_socket()?;
+        let mut ask = |command: &redis::Cmd| {
+            socket.0.write_all(&command.get_packed_command())?;
+            redis::Parser::new().parse_value(&mut socket)?.extract_error()
+        };
+        if let Some(password) = &self.password {
+            ask(redis::cmd("AUTH").arg(password))?;
         }
+        Ok(T::from_redis_value(ask(redis::Cmd::new().arg(words))?)?)
+    }
+
+    fn open_socket(&self) -> io::Result<Uninterrupted> {
+        let socket: Socket = if let Some(path) = self.url.strip_prefix("unix://") {
+            UnixStream::connect(path)?.into()
+        } else {
+            let address = self.url.trim_start_matches("redis://");
+            TcpStream::connect_timeout(
+                &address.parse().expect("an IP address and a port"),
+                TIMEOUT,
+            )?
+            .into()
+        };
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        Ok(Uninterrupted(socket))
     }
 
     /// Sends one command that must succeed.
