@@ -7,6 +7,9 @@ use crate::support::jobs::zone_at_three;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Server, wait_until};
 
+/// The control sequence that erases the rest of a line. It ends a line that is going to be rewritten.
+const ERASE: &str = "\x1b[K";
+
 /// One of the reader's terminals.
 struct Terminal {
     bash: Bash,
@@ -20,6 +23,8 @@ impl Terminal {
         let mut bash = Bash::start_in(server, dir.path());
         // In this zone it is 03:00, so no day ends during the test.
         bash.run(&format!("export NO_COLOR=1 TZ={zone}"));
+        // Only redlock-run learns of the terminal's abilities, so that the prompt stays plain text.
+        bash.run("alias redlock-run='TERM=xterm redlock-run'");
         Self { bash, is_at_prompt: true, early_line: None }
     }
 
@@ -41,13 +46,20 @@ impl Terminal {
         self.is_at_prompt = false;
     }
 
+    /// Reads up to `end`, and returns what the terminal then shows in that line.
+    fn read_line(&mut self, end: &str) -> String {
+        let text = self.bash.pty.read_until(end).replace("\x1b[?7l", "").replace("\x1b[?7h", "");
+        text.trim_end_matches(ERASE).rsplit(ERASE).next().unwrap_or_default().into()
+    }
+
     /// Reads the next line of output, which must be like `shown`.
     fn expect_line(&mut self, shown: &str) -> String {
-        let mut line = self.early_line.take().unwrap_or_else(|| self.bash.pty.read_until("\n"));
+        let end = if shown.contains(", waited ") { ERASE } else { "\n" };
+        let mut line = self.early_line.take().unwrap_or_else(|| self.read_line(end));
         // A thread of its own writes the messages, so the job can overtake the message about its
         // start.
         if shown.starts_with("redlock-run: running ") && !line.starts_with("redlock-run: ") {
-            self.early_line = Some(std::mem::replace(&mut line, self.bash.pty.read_until("\n")));
+            self.early_line = Some(std::mem::replace(&mut line, self.read_line(end)));
         }
         // Some versions of bash name the command after the signal.
         let is_from_bash = matches!(shown, "Killed" | "Terminated") && line.starts_with(shown);
