@@ -105,6 +105,8 @@ impl<'a> RandomLock<'a> {
                 lock.hold(&start, began);
             } else if has_tick && lock.rng.chance(chances.not_started) {
                 let record = RunRecord::new(0, began, RecordedEnd::Status(127), start.holder);
+                // A real splay is over before the next tick, because it is at most a quarter of the
+                // period. So the splays of several failed starts never overlap.
                 let splay = lock.rng.one_of(&[None, Some(10 * MINUTE), Some(55 * MINUTE)]);
                 lock.write("not started", &RunRecord { not_started: true, splay, ..record });
             } else {
