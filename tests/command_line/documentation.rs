@@ -90,7 +90,7 @@ const PROCEDURES: [(&str, &str); 8] = [
     ("docs/redis/restart-and-move.md", "If the new server cannot copy the old one"),
     ("docs/redis/tls-and-acl.md", "Log in with short-lived tokens"),
     ("docs/guide/cron.md", "Convert a crontab"),
-    ("docs/guide/daemons.md", "Pause the daemon"),
+    ("docs/reference/commands.md", "Pause a daemon"),
 ];
 
 /// The path and text of each documentation page.
