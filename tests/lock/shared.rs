@@ -1,8 +1,12 @@
 //! `--shared`: readers together, a writer alone, and each reader with a lease of its own.
 
+use std::fs::File;
+use std::io::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
 use nix::sys::signal::Signal::{SIGKILL, SIGSTOP, SIGTERM};
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 
 use super::waiters::{Waiters, all_succeed, end};
 use crate::support::cluster::Cluster;
@@ -312,17 +316,25 @@ fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
     crate::support::crowd();
     let (server, dir) = (Server::start_with(&["--maxclients", "4000"]), JobDir::new());
     let reader = "redlock-run -q -s -k job -c 'echo $$ >>started; exec sleep 600'; echo $? >>ended";
-    // Two cores cannot start the unoptimised program faster than this beside the renewals.
-    // Newcomers then fail to connect.
-    let script = format!(
-        ": >started; : >ended; for n in $(seq 1200); do ({reader}) & sleep 0.03; done; echo; wait"
-    );
+    let turns = dir.path().join("turns");
+    mkfifo(&turns, Mode::S_IRWXU).expect("a FIFO");
+    let script =
+        format!(": >started; : >ended; while read _; do ({reader}) & done <turns; echo; wait");
     let mut readers = Run::of("sh", ["-c", &script])
         .env("REDLOCK_RUN_URL", server.url())
         .in_dir(dir.path())
         .spawn();
     let count = |file| dir.read(file).lines().count();
-    wait_until("all have come", 9 * SOON, || !readers.stdout_so_far().is_empty());
+    // Starting the unoptimised program takes processor time from Redis. So each reader starts only
+    // when Redis has accepted the earlier connections, or its listen backlog would overflow.
+    let mut turns = File::create(turns).expect("the FIFO");
+    for _ in 0..1200 {
+        server.redis.send(&["PING"]);
+        writeln!(turns).expect("a shell that reads");
+        stays("no run ends", Duration::from_millis(30), || count("ended") == 0);
+    }
+    drop(turns);
+    wait_until("all have come", SOON, || !readers.stdout_so_far().is_empty());
     server.redis.send(&["CONFIG", "RESETSTAT"]);
     let began = Instant::now();
     stays("no reader loses the lock", Duration::from_secs(45), || {
