@@ -63,7 +63,7 @@ fn the_run_names_the_program_that_it_kills_and_the_cure() {
 fn a_program_that_a_clean_up_has_started_gets_no_signal() {
     let (server, dir) = (Server::start(), JobDir::new());
     let cleans_up = "timeout 20 sh -c \"echo >begun; sleep 3 && echo >clean\"; exit";
-    dir.script("worker", &format!("trap '{cleans_up}' TERM; sleep 600 & echo ready; wait"));
+    dir.script("worker", &format!("trap '{cleans_up}' TERM; (echo ready; exec sleep 600) & wait"));
     let script = "trap 'until [ -e begun ]; do :; done; exit 3' TERM; sh worker & wait";
     let mut run = sh(&server, &["--kill-after", "5500ms"], script).in_dir(dir.path()).spawn();
     run.wait_for_stdout("ready\n");

@@ -173,7 +173,8 @@ impl<'a> Scene<'a> {
     /// Starts the line with a job that runs `prelude` and then waits. `None` if the job does not
     /// start.
     pub(super) fn holding(&self, prelude: &str) -> Option<Running> {
-        let mut run = self.spawn(&format!("{prelude}\nsleep 600 & echo started; wait"));
+        // The child reports the start, because it swallows a trapped signal right after the fork.
+        let mut run = self.spawn(&format!("{prelude}\n(echo started; exec sleep 600) & wait"));
         let has_started = |run: &Running| run.stdout_so_far().ends_with("started\n");
         let limit = if self.is_control { 5 * GLANCE } else { PATIENCE };
         happens_within(limit, || has_started(&run) || run.status().is_some());
