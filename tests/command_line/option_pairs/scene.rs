@@ -173,7 +173,8 @@ impl<'a> Scene<'a> {
     /// Starts the line with a job that runs `prelude` and then waits. `None` if the job does not
     /// start.
     pub(super) fn holding(&self, prelude: &str) -> Option<Running> {
-        // The child reports the start, because it swallows a trapped signal right after the fork.
+        // Right after the fork, the shell's child loses any signal that `prelude` traps. So the
+        // child prints "started" itself, when that moment has passed.
         let mut run = self.spawn(&format!("{prelude}\n(echo started; exec sleep 600) & wait"));
         let has_started = |run: &Running| run.stdout_so_far().ends_with("started\n");
         let limit = if self.is_control { 5 * GLANCE } else { PATIENCE };
