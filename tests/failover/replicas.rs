@@ -148,6 +148,78 @@ fn a_replica_that_was_just_promoted_must_confirm() {
     run(&watched.urls(), "0").stderr_contains(&promoted).expect_status(69);
 }
 
+/// If a second failover soon promotes the old master again, only the leading Sentinel has seen that
+/// server replicate. To the others, it still looks as it did after the first failover.
+#[test]
+fn an_old_master_that_one_sentinel_has_seen_replicate_must_confirm() {
+    let mut watched = SentinelGroup::start(2, None, None);
+    let port = watched.servers[1].port();
+    wait_until_it_sees(&watched.sentinels[0], port, ("master-host", "127.0.0.1"));
+    run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
+    promote_for_good(&watched.servers[1]);
+    for sentinel in &mut watched.sentinels[1..] {
+        sentinel.restart();
+        wait_until_it_sees(sentinel, port, ("role-reported", "master"));
+    }
+    only_the_first_sentinel_objects(&watched);
+}
+
+/// A Sentinel asks the replicas for their priority when it begins a failover. The other Sentinels
+/// still know the old priority, and keep it because a master reports none.
+#[test]
+fn a_replica_that_one_sentinel_has_seen_leave_priority_0_must_confirm() {
+    let mut watched = SentinelGroup::start_with(&[&["--replica-priority", "0"], &[]], None, None);
+    let port = watched.servers[1].port();
+    for sentinel in &watched.sentinels {
+        wait_until_it_sees(sentinel, port, ("slave-priority", "0"));
+    }
+    run(&watched.urls(), "20s").stdout("ran\n").expect_status(0);
+    promote_for_good(&watched.servers[1]);
+    watched.sentinels[0].restart();
+    wait_until_it_sees(&watched.sentinels[0], port, ("slave-priority", "100"));
+    only_the_first_sentinel_objects(&watched);
+}
+
+/// Waits until `sentinel` reports that `fact` of the replica at `port` has `value`.
+fn wait_until_it_sees(sentinel: &Sentinel, port: u16, (fact, value): (&str, &str)) {
+    wait_until(&format!("a Sentinel reports {fact} {value}"), SOON, || {
+        sentinel.knows(2, 3)
+            && sentinel
+                .replicas()
+                .iter()
+                .any(|it| it["port"] == port.to_string() && it[fact] == value)
+    });
+}
+
+/// Makes `replica` a master, and keeps the Sentinels from undoing that.
+fn promote_for_good(replica: &Server) {
+    replica.redis.send(&["REPLICAOF", "NO", "ONE"]);
+    replica.redis.send(&["ACL", "SETUSER", "default", "-replicaof", "-slaveof"]);
+}
+
+/// Asserts that the first replica must confirm locks as long as the first Sentinel answers, even if
+/// the user has not named that Sentinel, or if its answer comes last.
+fn only_the_first_sentinel_objects(watched: &SentinelGroup) {
+    let urls = watched.urls();
+    let missing = format!("replica 127.0.0.1:{}, which may", watched.servers[1].port());
+    let patient = ["-n", "--connect-timeout=60s", "--command-timeout=4s", "--key", KEY, "true"];
+
+    let without_the_first = urls.split_once(' ').expect("three addresses").1;
+    at(without_the_first, &patient).finish().stderr_contains(&missing).expect_status(69);
+
+    watched.stop_sentinel(0);
+    let mut waiting = at(&urls, &patient).spawn();
+    waiting.keeps_running(Duration::from_millis(300));
+    watched.continue_sentinel(0);
+    waiting.finish().stderr_contains(&missing).expect_status(69);
+
+    // A Sentinel that stays silent must not stop all locks.
+    watched.stop_sentinel(0);
+    for urls in [&urls, without_the_first] {
+        run(urls, "0").stdout("ran\n").expect_status(0);
+    }
+}
+
 #[test]
 fn a_slow_name_server_only_delays_the_sentinels() {
     with_slow_name(|| {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -29,6 +29,7 @@ pub(crate) struct SentinelGroup {
 pub(crate) struct Sentinel {
     port: u16,
     pub(crate) redis: Client,
+    config_file: PathBuf,
     child: Child,
 }
 
@@ -44,14 +45,29 @@ impl Sentinel {
         let file = dir.join(format!("{host}-{port}.conf"));
         fs::write(&file, format!("port {port}\ndir {}\n{settings}", dir.display()))
             .expect("a file");
-        let mut command = dying_with_this_thread(&program());
-        command
-            .args([file.as_os_str(), "--sentinel".as_ref()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null());
-        let child = command.spawn().expect("a Sentinel to start");
         let redis = Client::new(format!("redis://{host}:{port}"), password.map(Into::into));
-        Self { port, redis, child }
+        Self { port, redis, child: Self::spawn(&file), config_file: file }
+    }
+
+    fn spawn(config_file: &Path) -> Child {
+        dying_with_this_thread(&program())
+            .args([config_file.as_os_str(), "--sentinel".as_ref()])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("a Sentinel to start")
+    }
+
+    /// Restarts the Sentinel. It keeps the addresses of the servers, but not what they told it.
+    pub(crate) fn restart(&mut self) {
+        self.child.kill().expect("it is our child");
+        self.child.wait().expect("it is our child");
+        self.child = Self::spawn(&self.config_file);
+    }
+
+    fn signal(&self, signal: Signal) {
+        let pid = i32::try_from(self.child.id()).expect("a pid");
+        kill(Pid::from_raw(pid), signal).expect("it is our child");
     }
 
     /// The replicas that this Sentinel announces.
@@ -98,7 +114,8 @@ impl SentinelGroup {
         let port = master.port().to_string();
         let mut servers = vec![master];
         for options in replicas {
-            let replica_args = [&args[..], &["--replicaof", "127.0.0.1", &port], options].concat();
+            let replica_args =
+                [&args[..], &SYNCS_AT_ONCE, &["--replicaof", "127.0.0.1", &port], options].concat();
             servers.push(Server::start_on_port_with_password(&replica_args, password));
         }
         wait_until("the replicas are connected", SOON, || {
@@ -178,8 +195,11 @@ impl SentinelGroup {
 
     /// Stops one of the Sentinels as a hung machine would.
     pub(crate) fn stop_sentinel(&self, index: usize) {
-        let pid = i32::try_from(self.sentinels[index].child.id()).expect("a pid");
-        kill(Pid::from_raw(pid), Signal::SIGSTOP).expect("it is our child");
+        self.sentinels[index].signal(Signal::SIGSTOP);
+    }
+
+    pub(crate) fn continue_sentinel(&self, index: usize) {
+        self.sentinels[index].signal(Signal::SIGCONT);
     }
 }
 
