@@ -14,7 +14,7 @@ pub fn incompatible_server_fault(step: &str) -> Fault {
 }
 
 /// Builds the fault for a lock's key that holds other data, of the Redis type `kind`.
-pub(super) fn not_a_lock_fault(key: &Key, kind: &str) -> Fault {
+pub fn not_a_lock_fault(key: &Key, kind: &str) -> Fault {
     let article = if kind.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
     let text = format!("{key} holds {article} {}, not a lock", escape(kind.as_bytes()));
     Fault::new(FaultKind::NotALock, text)

@@ -137,3 +137,22 @@ fn json_with_a_token_is_the_lock_of_another_tool() {
         assert_eq!(server.redis.get(KEY), Some(value));
     }
 }
+
+/// A lock with an expiry is only busy, whichever tool holds it.
+#[test]
+fn check_reports_data_at_the_key_that_would_keep_every_run_out() {
+    let server = Server::start_on_port(&["--appendonly", "yes"]);
+    server.redis.send(&["RPUSH", "list", "x"]);
+    server.redis.send(&["SET", "setting", "x"]);
+    server.redis.send(&["SET", "lock", "x", "EX", "600"]);
+    server.redis.send(&["SET", "redlock-run", "x"]);
+    let check = |key: &[&str]| Run::on(&server, [&["check"], key].concat()).finish();
+    check(&["list"]).stdout_contains("'list' holds a list, not a lock").expect_status(76);
+    check(&["setting"])
+        .stdout_contains("'setting' holds a string without an expiry")
+        .expect_status(1);
+    for key in [&["lock"][..], &["free"], &[]] {
+        check(key).stdout_contains("a lock was taken").expect_status(0);
+    }
+    assert_eq!(server.redis.query::<u64>(&["EXISTS", "list", "setting", "lock"]), 3);
+}
