@@ -43,6 +43,62 @@ fn a_long_kill_after_lets_a_program_behind_a_script_clean_up_for_over_ten_second
     outcome.any_output().expect_signal(SIGTERM);
 }
 
+/// Makes a folder in which `deploy` is the script of `page` that has a trap.
+fn deployment_from(page: &str) -> JobDir {
+    let dir = JobDir::new();
+    let script = page
+        .split("```")
+        .find_map(|block| block.strip_prefix("sh\n").filter(|text| text.contains("trap ")));
+    dir.script("deploy", script.expect("a script"));
+    dir.script("migrate", "exec sleep 600");
+    dir.script("roll-back", "sleep 0.5 && echo >clean");
+    for name in ["deploy", "migrate", "roll-back"] {
+        job_dir::chmod(&dir.path().join(name), 0o755);
+    }
+    dir
+}
+
+#[test]
+fn the_traps_of_the_manual_roll_back_without_waiting_for_the_work() {
+    enum Ending {
+        Stop,
+        StopOnTerminal,
+        CtrlC,
+    }
+    let guide = include_str!("../../docs/guide/deployments.md");
+    let reference = include_str!("../../docs/reference/commands.md");
+    for (page, ending) in [
+        (guide, Ending::Stop),
+        (guide, Ending::CtrlC),
+        (reference, Ending::Stop),
+        (reference, Ending::StopOnTerminal),
+        (reference, Ending::CtrlC),
+    ] {
+        let (server, dir) = (Server::start(), deployment_from(page));
+        // The clean-up takes longer than this `--kill-after`, which must not apply to it.
+        let args = ["--kill-after", "100ms", "--key", KEY, "./deploy"];
+        let run = Run::on(&server, args).in_dir(dir.path());
+        let stop = || Run::on(&server, ["stop", KEY]).finish().any_output().expect_status(0);
+        let code = if matches!(ending, Ending::Stop) {
+            let mut run = run.spawn();
+            dir.one("sleep");
+            stop();
+            run.finish().code()
+        } else {
+            let mut terminal = Pty::spawn(run.into_command());
+            dir.one("sleep");
+            if matches!(ending, Ending::CtrlC) {
+                terminal.write("\x03");
+            } else {
+                stop();
+            }
+            terminal.wait().code()
+        };
+        assert_eq!((code, dir.has("clean")), (Some(1), true));
+        assert!(dir.named("sleep").is_empty() && !server.redis.exists(KEY));
+    }
+}
+
 #[test]
 fn the_run_names_the_program_that_it_kills_and_the_cure() {
     let (server, dir) = (Server::start(), JobDir::new());
