@@ -10,18 +10,16 @@ use crate::support::flavour::Flavour;
 use crate::support::jobs::KEY;
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Run, wait_until};
+use crate::support::{Run, Running, wait_until};
 
 const SENTINEL: [&str; 2] = ["--sentinel", MASTER];
 
 /// Starts a waiter, fails over, calls `release` 2 s later, and expects the waiter to start without
 /// a lock delay.
 fn assert_no_delay(group: &SentinelGroup, waiters: &Waiters<'_>, release: impl FnOnce()) {
-    // Without a terminal, only `-v` prints the message about a lock delay.
-    let mut waiter = waiters.wait("waiter", &[&SENTINEL[..], &["-v", "-w", "2m"]].concat(), ":");
+    let waiter = waiter_behind_holder(waiters);
     // A waiter may go on asking the old master for some seconds, which moves the counter's expiry
     // only there. That depends on timing, so hold the waiter and make the difference by hand.
-    waiter.wait_for_stderr("in the wait queue");
     waiter.signal(SIGSTOP);
     group.fail_over();
     let new_master = &group.servers[1];
@@ -40,10 +38,7 @@ fn assert_no_delay(group: &SentinelGroup, waiters: &Waiters<'_>, release: impl F
         release();
     });
     waiter.signal(SIGCONT);
-    wait_until("the waiter has run", 3 * SOON, || waiters.served() == "waiter");
-    let outcome = waiter.finish();
-    outcome.check(!outcome.stderr_text().contains("forgotten"), "no lock delay");
-    outcome.any_output().expect_status(0);
+    assert_runs_without_delay(waiters, waiter);
 }
 
 fn group() -> Option<SentinelGroup> {
@@ -102,4 +97,80 @@ fn a_lock_of_acquire_that_expires_just_after_it_causes_no_delay() {
     let acquire = [&["acquire", "--ttl", "1h", "-w", "20s"][..], &SENTINEL, &[KEY]].concat();
     waiters.command(&acquire).finish().any_output().expect_status(0);
     assert_no_delay(&group, &waiters, || group.servers[1].redis.send(&["PEXPIRE", KEY, "1"]));
+}
+
+/// Starts a run that waits through the Sentinels, and returns once it has seen the holder.
+fn waiter_behind_holder(waiters: &Waiters<'_>) -> Running {
+    // Without a terminal, only `-v` prints the message about a lock delay.
+    let mut waiter = waiters.wait("waiter", &[&SENTINEL[..], &["-v", "-w", "2m"]].concat(), ":");
+    waiter.wait_for_stderr("in the wait queue");
+    waiter
+}
+
+#[track_caller]
+fn assert_runs_without_delay(waiters: &Waiters<'_>, mut waiter: Running) {
+    wait_until("the waiter has run", 3 * SOON, || waiters.served() == "waiter");
+    let outcome = waiter.finish();
+    outcome.check(!outcome.stderr_text().contains("forgotten"), "no lock delay");
+    outcome.any_output().expect_status(0);
+}
+
+/// Fails over, and lets the old master follow at once.
+fn replace_master(group: &SentinelGroup) {
+    group.fail_over();
+    group.servers[0].redis.send(&["REPLICAOF", "127.0.0.1", &group.servers[1].port().to_string()]);
+}
+
+/// The old master still grants locks for a moment. No replica confirms them, so no job starts.
+#[test]
+fn a_grant_that_only_the_old_master_has_causes_no_delay() {
+    let Some(group) = group() else { return };
+    let waiters = Waiters::at(group.urls(), &group.servers[..1]);
+    waiters
+        .run(&[&SENTINEL[..], &["-w", "20s"]].concat(), ":")
+        .finish()
+        .any_output()
+        .expect_status(0);
+    group.cut_off_replicas();
+    // Without Sentinel, a run asks no replica, so its lock can serve as such a grant.
+    let direct = Waiters::on(&group.servers[0]);
+    let grant = direct.holding(&["--ttl", "2m"]);
+    grant.signal(SIGSTOP);
+    let waiter = waiter_behind_holder(&waiters);
+    replace_master(&group);
+    assert_runs_without_delay(&waiters, waiter);
+}
+
+/// The waiter moves the counter's expiry on the old master, but not on the new one.
+#[test]
+fn a_lock_of_a_run_that_expires_just_after_it_causes_no_delay() {
+    let Some(group) = group() else { return };
+    let waiters = Waiters::at(group.urls(), &group.servers[..1]);
+    let holder = waiters.holding(&[&SENTINEL[..], &["--ttl", "2m", "-w", "20s"]].concat());
+    let waiter = waiter_behind_holder(&waiters);
+    holder.signal(SIGSTOP);
+    group.cut_off_replicas();
+    let expiry = |server: usize| group.servers[server].redis.pttl("job:fence");
+    wait_until("the counters differ", SOON, || expiry(0) > expiry(1) + 3000);
+    waiter.signal(SIGSTOP);
+    replace_master(&group);
+    group.servers[1].redis.send(&["PEXPIRE", KEY, "1"]);
+    waiter.signal(SIGCONT);
+    assert_runs_without_delay(&waiters, waiter);
+}
+
+#[test]
+fn a_loss_of_data_still_causes_a_delay_after_the_replica_has_stopped_confirming() {
+    let Some(group) = group() else { return };
+    let waiters = Waiters::at(group.urls(), &group.servers[..1]);
+    let master = &group.servers[0].redis;
+    let holder = waiters.holding(&[&SENTINEL[..], &["--ttl", "2m", "-w", "20s"]].concat());
+    let mut waiter = waiter_behind_holder(&waiters);
+    holder.signal(SIGSTOP);
+    group.cut_off_replicas();
+    let waits = master.calls("wait");
+    wait_until("the waiter has asked in vain", SOON, || master.calls("wait") > waits + 1);
+    master.send(&["FLUSHALL"]);
+    waiter.wait_for_stderr(super::DELAYED);
+    assert_eq!(waiters.served(), "");
 }
