@@ -1,6 +1,7 @@
 //! Checks the settings of each master of a cluster, because any of them may get a lock.
 
-use super::{CheckReport, Finding, FindingSeverity, server};
+use super::findings::Finding;
+use super::{CheckReport, FindingSeverity, server};
 use crate::client::{
     Cluster, Endpoint, Fault, INFO_QUERY, InfoFields, NoInterrupt, Nodes, ask_each_master,
 };
