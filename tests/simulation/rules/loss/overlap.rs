@@ -7,8 +7,11 @@ use crate::rules::history::{History, Kind};
 use redlock_run::clock::BootTime;
 use std::time::Duration;
 
-/// For so long after its refusal, a waiter holds back the others.
+/// For so long after its refusal, a waiter holds back those behind it.
 const HOLDS_BACK_OTHERS: Duration = Duration::from_millis(700);
+
+/// A waiter cannot notice that the data has moved back by less than this.
+const SMALLEST_VISIBLE_LOSS: Duration = Duration::from_secs(1);
 
 /// Redis rounds an expiry to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -104,13 +107,38 @@ impl Takeover<'_> {
             Ok(Excuse::WaiterGone)
         } else if owner.has_job() && self.has_outer_run_ended() {
             Ok(Excuse::NestedRun)
+        } else if is_informed && self.looks_like_an_expiry(&owner.token) {
+            Ok(Excuse::RecentSnapshot)
         } else if is_informed {
             Err("it has stored no lock delay")
         } else if self.waiters_that_could_store_a_delay().all(|it| self.was_held_up_after(it)) {
             Ok(Excuse::WaiterCutOff)
+        } else if self
+            .waiters_that_could_store_a_delay()
+            .all(|it| self.was_held_up_after(it) || self.is_behind_taker(it))
+        {
+            Ok(Excuse::OlderWaiter)
         } else {
             Err("a newcomer has passed a waiter that asked first")
         }
+    }
+
+    /// Whether the snapshot had the lock of `token`, and the taker has seen nothing much newer.
+    fn looks_like_an_expiry(&self, token: &str) -> bool {
+        let Restart { at, snapshot_age, lock_in_snapshot, .. } = self.restart;
+        let is_newer = |refusal: &RefusedAttempt| {
+            refusal.process == self.taker
+                && refusal.has_reached_client
+                && refusal.at < *at
+                && refusal.at + *snapshot_age > *at + SMALLEST_VISIBLE_LOSS + ROUNDING
+        };
+        lock_in_snapshot.contains(token) && !self.loss.refusals.iter().any(is_newer)
+    }
+
+    /// Whether the refused waiter stood behind the taker in the wait queue.
+    fn is_behind_taker(&self, refusal: &RefusedAttempt) -> bool {
+        let of_taker = self.loss.tickets.get(&(self.taker, self.at));
+        of_taker.is_some() && of_taker < self.loss.tickets.get(&(refusal.process, refusal.at))
     }
 
     /// Whether a fault has hit a message of the waiter after its `refusal`, and the takeover came
