@@ -102,6 +102,7 @@ fn synopsis_section() -> Roff {
         "pause [--for TIME] [--wait TIME] [OPTIONS] KEY...",
         "resume [OPTIONS] KEY...",
         "forget [OPTIONS] KEY...",
+        "convert-crontab --prefix TEXT [--system] [FILE]",
         "completions SHELL",
         "man",
     ] {

@@ -4,6 +4,7 @@
 mod acquire;
 mod check;
 mod complete;
+mod convert_crontab;
 mod forget;
 mod keep_alive;
 mod manual;
@@ -47,6 +48,7 @@ fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
         Subcommand::Pause(args) => pause::pause(args),
         Subcommand::Resume(args) => resume::resume(args),
         Subcommand::Forget(args) => forget::forget(args),
+        Subcommand::ConvertCrontab(args) => convert_crontab::convert_crontab(args),
         Subcommand::Completions(args) => print(completion_script(args.shell)),
         Subcommand::Man => print(manual::render_man_page()?),
     }

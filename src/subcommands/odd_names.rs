@@ -30,6 +30,7 @@ pub(super) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString]
         | Subcommand::Check(_)
         | Subcommand::Acquire(_)
         | Subcommand::Pause(_)
+        | Subcommand::ConvertCrontab(_)
         | Subcommand::Completions(_)
         | Subcommand::Man => &[],
     }

@@ -29,6 +29,7 @@ for user in ${USERS:-daemon bin}; do
     chown "$user" "/var/spool/cron/crontabs/$user"
     chmod 600 "/var/spool/cron/crontabs/$user"
 done
+if [ "$INSTALL" ]; then sh -ec "$INSTALL" || exit; fi
 if [ "$HOST" ]; then hostname "$HOST" || exit; fi
 exec "$2" -f
 "#;
@@ -82,6 +83,51 @@ fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
             "{mails}"
         );
     }
+}
+
+#[test]
+fn a_converted_user_crontab_and_a_converted_file_in_cron_d_write_what_the_old_lines_write() {
+    const INSTALL: &str = "cp system /etc/cron.d/old
+        redlock-run convert-crontab --prefix system- /etc/cron.d/old | sed s/=old/=system/ >/etc/cron.d/new
+        rm /etc/cron.d/old
+        chmod 644 /etc/cron.d/new
+        redlock-run convert-crontab --prefix user- <bin | sed s/=old/=user/ >/var/spool/cron/crontabs/bin";
+    if !tools::root() || !container::possible() {
+        return;
+    }
+    if !std::path::Path::new("/etc/cron.d").is_dir() {
+        return crate::support::skip("there is no /etc/cron.d");
+    }
+    let Some(cron) = downloads::cron() else { return };
+    let (server, job_dir) = (Server::start_on_port(&[]), JobDir::new());
+    chmod(job_dir.path(), 0o777);
+    let settings = format!(
+        "PATH={}\nREDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\nDIR={}\nNAME=old\n",
+        std::path::Path::new(crate::support::scratch::program())
+            .with_file_name(":/usr/bin:/bin")
+            .display(),
+        server.tcp_url(),
+        job_dir.path().display()
+    );
+    let command =
+        r#"cd $DIR && printf '\%s,' "it's" 'a\\b  c' | tr a-z A-Z >$NAME.out # that's all"#;
+    for (file, user) in [("daemon", ""), ("bin", ""), ("system", "daemon ")] {
+        job_dir.script(file, &format!("{settings}* * * * * {user}{command}\n"));
+    }
+    job_dir.script("sendmail", "");
+    let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
+    let run =
+        Run::of("unshare", args.map(Into::into).into_iter().chain([job_dir.path().into(), cron]));
+    let mut cron = run.env("INSTALL", INSTALL).in_dir(job_dir.path()).spawn();
+    wait_until("all jobs have ended", Duration::from_secs(75), || {
+        assert!(cron.status().is_none(), "{}", cron.stderr_so_far());
+        let records: Vec<String> = server.redis.query(&["KEYS", "*-printf-*:last"]);
+        records.len() == 2 && job_dir.has("old.out") && !job_dir.read("old.out").is_empty()
+    });
+    assert_eq!(
+        ["old.out", "user.out", "system.out"].map(|file| job_dir.read(file)),
+        [r"IT'S,A\B  C,"; 3]
+    );
 }
 
 #[test]

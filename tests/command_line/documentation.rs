@@ -50,7 +50,8 @@ const STUBS: [&str; 23] = [
 
 /// Stand-ins for programs that may not be installed, and that must run a command or print
 /// something.
-const STAND_INS: [(&str, &str); 5] = [
+const STAND_INS: [(&str, &str); 6] = [
+    ("crontab", "[ \"$1\" != -l ] || cat crontab"),
     ("docker", "[ \"$1\" = exec ] || exit 0; shift 2; exec \"$@\""),
     ("git", "echo 1798125124"),
     ("sudo", "exec \"$@\""),

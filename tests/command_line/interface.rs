@@ -70,6 +70,7 @@ const COMMAND_LINES: &[(&str, i32)] = &[
     ("completions bash && redlock-run completions zsh && redlock-run completions fish", 0),
     ("completions elvish && redlock-run completions powershell", 0),
     ("man", 0),
+    ("convert-crontab --prefix a- --system /dev/null", 0),
     // Other exit statuses.
     ("-k job --no-such-option true", 64),
     ("-k job --ttl 1x true", 64),

@@ -20,6 +20,8 @@ mod compatibility;
 mod completions;
 /// The config file.
 mod config_file;
+/// `convert-crontab`.
+mod convert_crontab;
 /// Lines in the crontab of a real cron. It waits for the next minute, so it stands among the tests
 /// that start first.
 mod cron;

@@ -1,0 +1,141 @@
+//! The command of a crontab line: its words, its operators and its program.
+
+use super::quoting::{Quoting, WORD_ENDS, quoting_up_to_comment};
+use crate::escape::{is_plain_in_shell, unquoted};
+use crate::known_commands::shell_builtin;
+
+/// These commands only prepare the job, so the job's program comes after them.
+const PREPARATIONS: [&[u8]; 6] = [b"cd", b".", b"source", b"export", b"set", b"umask"];
+
+/// The shell starts the word that follows one of these.
+const PREFIX_WORDS: [&[u8]; 4] = [b"exec", b"time", b"!", b"{"];
+
+pub(super) struct CronCommand<'a> {
+    pub(super) code: &'a [u8],
+    /// The spaces and the comment behind the code.
+    pub(super) tail: &'a [u8],
+    /// The quoting of each byte of the code.
+    quoting: Vec<Quoting>,
+    /// The words of each simple command, without the targets of redirections.
+    simple_commands: Vec<Vec<&'a [u8]>>,
+    operators: Vec<ShellOperator>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ShellOperator {
+    Pipe,
+    Background,
+    Redirection,
+    /// `&>`, which dash reads as `&` and `>`.
+    BashRedirection,
+    /// `;`, `&&`, `||` or a parenthesis.
+    Separator,
+}
+
+impl ShellOperator {
+    /// Returns the operator with which `code` begins, and its length.
+    const fn at_start_of(code: &[u8]) -> Option<(Self, usize)> {
+        Some(match code {
+            [b'&', b'&', ..] | [b'|', b'|', ..] => (Self::Separator, 2),
+            [b';' | b'(' | b')', ..] => (Self::Separator, 1),
+            [b'&', b'>', ..] => (Self::BashRedirection, 2),
+            [b'&', ..] => (Self::Background, 1),
+            [b'|', b'&', ..] => (Self::Pipe, 2),
+            [b'|', ..] => (Self::Pipe, 1),
+            [b'<' | b'>', b'&' | b'|', ..] => (Self::Redirection, 2),
+            [b'<' | b'>', ..] => (Self::Redirection, 1),
+            _ => return None,
+        })
+    }
+}
+
+impl<'a> CronCommand<'a> {
+    pub(super) fn parse(text: &'a [u8]) -> Self {
+        let quoting = quoting_up_to_comment(text);
+        let is_bare =
+            |at: usize, bytes: &[u8]| quoting[at] == Quoting::Bare && bytes.contains(&text[at]);
+        let end = (0..quoting.len()).rfind(|at| !is_bare(*at, b" \t")).map_or(0, |last| last + 1);
+        let (code, tail) = text.split_at(end);
+        let (mut simple_commands, mut operators, mut words) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut at, mut is_target) = (0, false);
+        while at < end {
+            let length = (at..end).take_while(|at| !is_bare(*at, WORD_ENDS)).count();
+            at += if length > 0 {
+                words.extend((!is_target).then_some(&code[at..at + length]));
+                is_target = false;
+                length
+            } else if let Some((operator, length)) = ShellOperator::at_start_of(&code[at..]) {
+                operators.push(operator);
+                is_target =
+                    matches!(operator, ShellOperator::Redirection | ShellOperator::BashRedirection);
+                simple_commands.extend((!is_target).then(|| std::mem::take(&mut words)));
+                length
+            } else {
+                1
+            };
+        }
+        simple_commands.push(words);
+        Self { code, tail, quoting, simple_commands, operators }
+    }
+
+    pub(super) fn has(&self, operator: ShellOperator) -> bool {
+        self.operators.contains(&operator)
+    }
+
+    /// The words of all simple commands, without the quotes around them.
+    pub(super) fn words(&self) -> impl Iterator<Item = &'a [u8]> {
+        self.simple_commands.iter().flatten().map(|word| unquoted(word).unwrap_or(word))
+    }
+
+    /// The first word, if it is the plain name or path of a program.
+    pub(super) fn leading_program(&self) -> Option<&'a [u8]> {
+        let is_plain =
+            |word: &&[u8]| !word.is_empty() && word.iter().copied().all(is_plain_in_shell);
+        self.words().next().filter(is_plain).filter(|word| shell_builtin(word).is_none())
+    }
+
+    /// Whether the command means the same without a shell.
+    pub(super) fn is_plain(&self) -> bool {
+        let is_plain = |byte: &u8| is_plain_in_shell(*byte) || b" \t=".contains(byte);
+        self.leading_program().is_some() && self.code.iter().all(is_plain)
+    }
+
+    /// The base name of the program of each simple command, except for preparations such as `cd`.
+    /// The name is empty if the word has a space, because such a word may contain arguments.
+    pub(super) fn programs(&self) -> impl Iterator<Item = &'a [u8]> {
+        let is_program = |word: &&&[u8]| !word.contains(&b'=') && !PREFIX_WORDS.contains(word);
+        let programs =
+            self.simple_commands.iter().filter_map(move |words| words.iter().find(is_program));
+        programs.filter(|word| !PREPARATIONS.contains(word)).map(|word| {
+            let word = unquoted(word).unwrap_or(word);
+            if word.iter().any(u8::is_ascii_whitespace) { &[] } else { base_name(word) }
+        })
+    }
+
+    /// The names that may be those of programs, also behind a launcher such as sudo.
+    pub(super) fn unquoted_names(&self) -> impl Iterator<Item = &'a [u8]> {
+        let mut rest = self.code;
+        let parts = self.quoting[..rest.len()].chunk_by(PartialEq::eq).filter_map(move |run| {
+            rest.split_off(..run.len()).filter(|_| run[0] != Quoting::Quoted)
+        });
+        self.programs().chain(parts.flat_map(names_in))
+    }
+
+    /// Like [`Self::unquoted_names`], but also within quotes, as in `su -c '…'`.
+    pub(super) fn all_names(&self) -> impl Iterator<Item = &'a [u8]> {
+        self.programs().chain(names_in(self.code))
+    }
+}
+
+/// Returns the words of `text`. Only a path in a `bin` directory is cut to its base name, because
+/// an argument such as /etc/ssh is no program.
+fn names_in(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| WORD_ENDS.contains(byte) || b"'\"`".contains(byte)).map(|word| {
+        let name = base_name(word);
+        if word[..word.len() - name.len()].ends_with(b"bin/") { name } else { word }
+    })
+}
+
+pub(super) fn base_name(path: &[u8]) -> &[u8] {
+    path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)
+}

@@ -1,0 +1,143 @@
+//! Tables of lines, and of what a conversion makes of them.
+
+use super::CrontabFormat::{self, System, User};
+use super::{JobConversion, KeyPrefix, ReasonToLeave as Reason, UnexpectedUserColumn, convert};
+use crate::schedule::ExpressionError;
+
+fn prefix() -> KeyPrefix {
+    KeyPrefix::new("p-").expect("a prefix")
+}
+
+/// The new text, and what has become of its last job.
+fn converted(crontab: &str, format: CrontabFormat) -> (String, JobConversion<'_>) {
+    let mut result = convert(crontab.as_bytes(), format, &prefix()).expect("a crontab");
+    (String::from_utf8(result.text).expect("UTF-8"), result.jobs.pop().expect("a job").1)
+}
+
+fn keys(crontab: &str, format: CrontabFormat) -> Vec<String> {
+    let (text, _) = converted(crontab, format);
+    text.split("--key ").skip(1).filter_map(|rest| rest.split(' ').next()).map(Into::into).collect()
+}
+
+#[test]
+fn the_whole_command_gets_inside_the_lock() {
+    for (variables, command, arguments) in [
+        ("", "/srv/backup  --to=a,b", "-- /srv/backup  --to=a,b"),
+        ("", "tar cf a /etc/ssh", "-- tar cf a /etc/ssh"),
+        ("", "a 2>&1 | b >|c", "-c 'a 2>&1 | b >|c'"),
+        ("", "A=1 a", "-c 'A=1 a'"),
+        ("", "exec a", "-c 'exec a'"),
+        ("", "a ~ *", "-c 'a ~ *'"),
+        ("", "a 'ssh &'\t\\%", "-c 'a '\\''ssh &'\\''\t\\%'"),
+        ("", "a redis://:secret@b >c", "-c 'a redis://:secret@b >c'"),
+        ("", "a >/var/log/redlock-run", "-c 'a >/var/log/redlock-run'"),
+        ("", "a  # it's 5% of redlock-run &", "-- a  # it's 5% of redlock-run &"),
+        ("", "a;#b", "-c 'a;' #b"),
+        ("", r"a\  ", r"-c 'a\ ' "),
+        ("SHELL = '/bin/bash'", "a |& b &>c", "-- /bin/bash -c 'a |& b &>c'"),
+        ("SHELL=/bin/bash", "a", "-- a"),
+        ("SHELL=/bin/bash\nSHELL=/bin/sh", "a; b", "-c 'a; b'"),
+    ] {
+        let head = format!("{variables}\n 0  3 * * *\t");
+        let old = format!("{head}{command}");
+        let key = &keys(&old, User)[0];
+        let new = format!("{head}redlock-run --schedule '0 3 * * *' --key {key} {arguments}\n");
+        assert_eq!(converted(&old, User).0, new);
+        assert_eq!(converted(&new, User), (new.clone(), JobConversion::AlreadyWrapped));
+    }
+}
+
+#[test]
+fn a_line_that_needs_a_decision_stays() {
+    let container = || Reason::Client { place: "inside the container" };
+    for (crontab, format, reason) in [
+        ("@reboot a", User, Reason::Reboot),
+        ("0 0 31 2 * a", User, Reason::Times(ExpressionError::Never)),
+        ("0 3 a", User, Reason::Times(ExpressionError::Fields(3))),
+        ("\u{a0}0 3 * * * a", User, Reason::Times(ExpressionError::Character('\u{a0}'))),
+        ("@daily /srv/a b", System, Reason::InvalidUser),
+        ("@daily cd a && b", System, Reason::InvalidUser),
+        ("@daily app # a", System, Reason::NoCommand),
+        ("@daily -n a", User, Reason::NoCommand),
+        ("0 0 3 * * * a", User, Reason::NoCommand),
+        ("TZ=UTC\n@daily a", User, Reason::TimeZone),
+        ("CRON_TZ = UTC\n@daily a", User, Reason::TimeZone),
+        ("@daily command -v a && a", User, Reason::Test),
+        ("@daily cd a && ! /usr/bin/test -e b && c", User, Reason::Test),
+        ("@daily a '%'", User, Reason::Percent),
+        (r"@daily a \% \\%", User, Reason::Percent),
+        (r"@daily a \", User, Reason::Continuation),
+        ("@daily (a&) && b", User, Reason::Background),
+        ("@daily a &>b", User, Reason::BashRedirection),
+        ("@daily sudo /usr/bin/podman ps", User, container()),
+        ("@daily ./kubectl", User, container()),
+        ("@daily a \"$(docker ps)\"", User, container()),
+        ("@daily a|ssh b", User, Reason::Client { place: "on the other host" }),
+        ("@daily root cd / && run-parts a", System, Reason::Dispatcher),
+        ("@daily su -c 'magento cron:run'", User, Reason::Dispatcher),
+        ("SHELL=/usr/bin/fish\n@daily a; b", User, Reason::UnknownShell),
+    ] {
+        assert_eq!(
+            converted(crontab, format),
+            (format!("{crontab}\n"), JobConversion::Left(reason))
+        );
+    }
+}
+
+#[test]
+fn a_job_that_uses_redlock_run_stays_without_a_reason() {
+    for line in [
+        "@reboot /opt/redlock-run -k a b",
+        "@daily chronic /opt/redlock-run -k a b",
+        "@daily ssh a 'redlock-run -k a b'",
+        "@daily redlock-run status --failed | mail ops",
+    ] {
+        assert_eq!(converted(line, User), (format!("{line}\n"), JobConversion::AlreadyWrapped));
+    }
+}
+
+#[test]
+fn the_longest_command_has_998_bytes() {
+    let room = 998 - "redlock-run --schedule '@daily' --key p-a-0000 -- a #".len();
+    let line = format!("@daily a #{}", "x".repeat(room));
+    assert_eq!(converted(&line, User).0.len(), "@daily \n".len() + 998);
+    assert_eq!(converted(&(line + "x"), User).1, JobConversion::Left(Reason::TooLong));
+}
+
+#[test]
+fn a_key_names_the_program_and_no_argument() {
+    for (command, name) in [
+        ("/srv/backup.sh secret", "backup.sh"),
+        ("cd /secret && A='b secret' exec \"$HOME/report\"", "report"),
+        ("(. /secret; >secret report)", "report"),
+        ("A=$(cat secret) B=(secret) report", "report"),
+        ("'report /secret'", "job"),
+        ("$REPORT secret", "job"),
+    ] {
+        let key = keys(&format!("@daily {command}"), User).remove(0);
+        assert_eq!(key[..key.len() - 4], format!("p-{name}-"), "{command}");
+    }
+}
+
+#[test]
+fn a_key_depends_on_the_times_the_user_and_the_command_alone() {
+    let key = |crontab| keys(crontab, System).pop();
+    let usual = key("0 3 * * * app a b");
+    assert_eq!(key("@daily app a\n0  3 * * *\tapp  a b # c"), usual);
+    for other in ["0 4 * * * app a b", "0 3 * * * web a b", "0 3 * * * app a c"] {
+        assert_ne!(key(other), usual);
+    }
+}
+
+#[test]
+fn equal_lines_get_different_keys_also_beside_converted_ones() {
+    let (twice, _) = converted("@daily a\n@daily a", User);
+    let keys = keys(&format!("@daily a\n{twice}"), User);
+    assert_eq!(keys, ["-3", "", "-2"].map(|number| format!("{}{number}", keys[1])));
+}
+
+#[test]
+fn a_command_named_root_stops_the_conversion() {
+    let result = convert(b"@daily app a\n@reboot root b", User, &prefix());
+    assert_eq!(result.err(), Some(UnexpectedUserColumn { line: 2 }));
+}

@@ -1,0 +1,183 @@
+//! `convert-crontab` with real shells and a real Redis. The tables of its rules are in
+//! `src/crontab/`, and `cron` has a test with a real cron.
+
+use std::path::Path;
+
+use crate::support::jobs::write_executable;
+use crate::support::pty::Pty;
+use crate::support::rng::Rng;
+use crate::support::run::path_with_the_program;
+use crate::support::{JobDir, Outcome, Run, Server, program, trials};
+
+const CRONTAB: &str = include_str!("../fixtures/crontab");
+const CONVERT: [&str; 3] = ["convert-crontab", "--prefix", "shop-"];
+
+fn convert(crontab: impl AsRef<[u8]>) -> Outcome {
+    let dir = JobDir::new();
+    std::fs::write(dir.path().join("crontab"), crontab).expect("a file");
+    let run = Run::without_url(CONVERT.iter().chain(&["crontab"])).in_dir(dir.path());
+    // No setting is read.
+    run.env("REDLOCK_RUN_URL", "no://url").env("REDLOCK_RUN_CONFIG", "/").finish()
+}
+
+/// The command of a job as cron gives it to the shell.
+fn command_of(line: &str) -> String {
+    let fields = if line.starts_with('@') { 1 } else { 5 };
+    let command = (0..fields).fold(line, |rest, _| rest.split_once([' ', '\t']).expect(line).1);
+    command.replace(r"\%", "%")
+}
+
+/// Starts the job of `line` on a host that shares no files. Returns what the job has written to its
+/// output and to files.
+fn written_by(shell: &str, line: &str, server: &Server) -> String {
+    let host = JobDir::new();
+    let script = r#"mkdir app && "$@" && find . -type f -print -exec cat {} \;"#;
+    let run =
+        Run::of("sh", ["-c", script, "sh", shell, "-c", &command_of(line)]).in_dir(host.path());
+    let outcome = run.env("REDLOCK_RUN_URL", server.url()).env("HOME", "/home/shop").finish();
+    let written = outcome.stdout_text();
+    outcome.any_output().expect_status(0);
+    written
+}
+
+#[test]
+fn each_converted_job_writes_what_it_wrote_before_and_on_only_one_of_two_hosts() {
+    let (server, outcome) = (Server::start(), convert(CRONTAB));
+    let converted = outcome.stdout_text();
+    outcome
+        .stdout(&converted)
+        .stderr_contains("9 jobs will now run on only one host")
+        .expect_status(1);
+    assert_eq!(converted.lines().count(), CRONTAB.lines().count());
+    let mut shell = "/bin/sh";
+    for (old, new) in CRONTAB.lines().zip(converted.lines()) {
+        shell = old.strip_prefix("SHELL=").unwrap_or(shell);
+        if old.contains("LEAVE") || old.starts_with(|c: char| c == '#' || c.is_uppercase()) {
+            assert_eq!(new, old);
+            continue;
+        }
+        let before = written_by(shell, old, &server);
+        let mut after = std::thread::scope(|scope| {
+            let hosts = [(); 2].map(|()| scope.spawn(|| written_by(shell, new, &server)));
+            hosts.map(|host| host.join().expect("a host"))
+        });
+        after.sort();
+        assert!(!before.is_empty(), "{old}");
+        assert_eq!(after, [String::new(), before], "{new}");
+    }
+    assert_eq!(convert(&converted).stdout_text(), converted);
+}
+
+/// A stand-in for redlock-run shows what arrives. Whatever it does not get must be a comment, so the
+/// shell must do the same with and without that text. `SEED` and `REDLOCK_TRIALS` draw other
+/// commands.
+#[test]
+fn random_commands_arrive_unchanged_and_are_converted_only_once() {
+    #[rustfmt::skip]
+    const PIECES: [&str; 30] = [
+        "'", "'", "\"", "\"", "\\", r"\\", r"\%", " ", " ", "\t", "#", " #", "x", "ä", "=", "$x", "'#'",
+        "; show ", ";", " && show ", " || show ", " | show ", " 2>&1 ", "$(show ", ")", "`show #`", "${x- #}",
+        r#""$(show " #")""#, r"'\''", "~",
+    ];
+    let seed = program::number("SEED").expect("a number").unwrap_or(1);
+    let mut rng = Rng::new(seed, 0);
+    let mut random_line = |_| {
+        let pieces = (0..rng.number(1..9)).map(|_| rng.one_of(&PIECES));
+        ["@daily show ", &pieces.collect::<String>(), "\n"].concat()
+    };
+    let crontab: String = (0..trials(200)).map(&mut random_line).collect();
+    let converted = convert(&crontab).stdout_text();
+    assert_eq!(convert(&converted).stdout_text(), converted, "SEED={seed}");
+    assert!(converted.matches(" -c '").count() > crontab.lines().count() / 2, "{converted}");
+
+    let dir = JobDir::new();
+    write_executable(&dir.path().join("show"), "#!/bin/sh\nprintf '[%s]' \"$@\"\n", 0o755);
+    let stand_in = "#!/bin/sh\nshift 5\nprintf %s \"$*\"\n";
+    write_executable(&dir.path().join("redlock-run"), stand_in, 0o755);
+    // What BusyBox, cronie and Debian's cron do with backslashes.
+    let crons: [fn(&str) -> String; 3] = [
+        str::to_owned,
+        |text| text.replace(r"\%", "%"),
+        |text| text.replace(r"\%", "%").replace(r"\\", r"\"),
+    ];
+    for (old, new) in crontab.lines().zip(converted.lines()).filter(|(old, new)| old != new) {
+        let (cron, shell) = (rng.one_of(&crons), rng.one_of(&["/bin/sh", "/bin/bash"]));
+        let [old, new] = [old, new].map(|line| cron(&line["@daily ".len()..]));
+        let arrived = output_of(shell, &new, dir.path());
+        let is_cut = old
+            .strip_prefix(&arrived)
+            .is_some_and(|rest| rest.trim().is_empty() || rest.trim().starts_with('#'));
+        assert!(is_cut || new.contains(" -- show"), "SEED={seed}: {old} arrives as {arrived}");
+        let [before, after] = [&old, &arrived].map(|code| output_of(shell, code, dir.path()));
+        assert_eq!(after, before, "SEED={seed}: {shell}: {old}");
+    }
+}
+
+fn output_of(shell: &str, code: &str, dir: &Path) -> String {
+    let mut shell = std::process::Command::new(shell);
+    let output = shell.args(["-c", code]).env_clear().env("PATH", dir).current_dir(dir).output();
+    String::from_utf8_lossy(&output.expect("a shell").stdout).into_owned()
+}
+
+#[test]
+fn each_cause_has_one_message_without_arguments() {
+    let crontab = format!(
+        "PATH={}\n{}@daily app cat secret\n@reboot secret\nPATH=/nowhere\n@daily /bin/a secret\n@reboot secret\n",
+        path_with_the_program(),
+        "@daily echo secret | cat\n".repeat(30),
+    );
+    let messages = convert(crontab).stderr_text();
+    let facts: Vec<&str> = messages.lines().filter(|line| !line.contains("hint:")).collect();
+    let expected = [
+        "lines 33, 36: not converted, because @reboot",
+        "lines 2-31: a failure in front of the |",
+        "line 32: on this host, the command's first word is no program",
+        "line 35: this host has no redlock-run",
+        "32 jobs will now run on only one host",
+        "--time-limit",
+    ];
+    assert!(facts.len() == expected.len() && !messages.contains("secret"), "{messages}");
+    assert!(facts.iter().zip(expected).all(|(fact, part)| fact.contains(part)), "{messages}");
+    convert("@daily app a | b").any_output().expect_status(0);
+    convert("").stderr_contains("contains no job").expect_status(0);
+}
+
+#[test]
+fn a_file_from_windows_gives_the_result_of_a_clean_one() {
+    let clean = convert(CRONTAB).stdout_text();
+    let windows = format!("\u{feff}{}", CRONTAB.trim_end().replace('\n', "\r\n"));
+    let utf_16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(convert(windows).stdout_text(), clean);
+    assert_eq!(convert(utf_16).stdout_text(), clean);
+    convert(b"# caf\xe9").stdout(b"# caf\xe9\n").stderr_contains("no job").expect_status(0);
+}
+
+#[test]
+fn bad_input_gets_one_message_and_no_output() {
+    for (line, message, code) in [
+        ("redlock-run convert-crontab", "as in --prefix shop-", 64),
+        ("redlock-run convert-crontab --prefix ''", "must not be empty", 64),
+        ("redlock-run convert-crontab --prefix 5%", "must not contain %", 64),
+        ("$convert --key job", "--key", 64),
+        ("echo '@daily root a' | $convert", "add --system", 64),
+        ("$convert /no/file", "no such file", 78),
+        ("$convert /", "is a directory", 78),
+        ("$convert /dev/zero", "4 MiB at most", 78),
+        ("yes 2>/dev/null | $convert -", "4 MiB at most", 78),
+        (r"printf '@\0d\0' | $convert", "NUL bytes", 78),
+        ("echo '@daily a' | $convert >/dev/full", "cannot write to standard output", 71),
+    ] {
+        let run = Run::of("sh", ["-c", line])
+            .env("convert", format!("redlock-run {}", CONVERT.join(" ")));
+        let outcome = run.finish();
+        outcome.check(outcome.stderr_text().lines().count() <= 2, "a message and its hint");
+        outcome.stderr_contains(message).expect_status(code);
+    }
+}
+
+#[test]
+fn on_a_terminal_it_says_how_to_call_it() {
+    let mut terminal = Pty::spawn(Run::without_url(CONVERT).into_command());
+    terminal.read_until("crontab -l | redlock-run convert-crontab");
+    assert_eq!(terminal.wait().code(), Some(64));
+}
