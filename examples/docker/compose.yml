@@ -12,8 +12,8 @@ services:
     environment:
       # Without this, a run waits only ten seconds for a Redis that starts late.
       REDLOCK_RUN_WAIT: 5m
+    # All hosts must use the same Redis. If it is a service in this host's Compose file, name it in depends_on here.
     # Compose then stops Redis last, so that the locks can be released.
-    depends_on: [redis]
     # redlock-run exits whenever its daemon ends. After the restart, this container stands by.
     restart: unless-stopped
     # By default Docker kills the container 10 s after TERM, and its lock then has to expire.
@@ -22,15 +22,3 @@ services:
   beat:
     <<: *shop
     entrypoint: [redlock-run, --standby, --signal-main, --key, beat, --, celery, --app, shop, beat]
-
-  # The containers above reach this server as redis://redis. All hosts must use the same Redis, so on the other hosts
-  # remove this service and depends_on.
-  redis:
-    image: redis:7
-    command: [redis-server, --appendonly, "yes"]
-    volumes:
-      - redis:/data
-    restart: unless-stopped
-
-volumes:
-  redis:

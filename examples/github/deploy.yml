@@ -10,10 +10,10 @@ jobs:
       REDLOCK_RUN_NOTE: ${{ github.server_url }}/${{ github.repository }}/actions/runs/${{ github.run_id }}
     steps:
       - uses: actions/checkout@v4
-      # The program is one static file; `make dist` packs it.
+      # The program is one static file; `make dist` packs it. Replace this URL with that of your copy of the archive.
       - name: Get redlock-run
         run: |
-          curl -fsSL https://files.example.com/redlock-run-1.3.0-x86_64-linux.tar.gz |
+          curl -fsSL https://files.example.com/redlock-run-VERSION-x86_64-linux.tar.gz |
             sudo tar -xz -C /usr/local/bin --strip-components=1 --wildcards --no-wildcards-match-slash '*/redlock-run'
       # exec: a cancelled job sends its signal to the shell alone. So it reaches redlock-run, and the lock is freed.
       # --newest: this deployment is skipped if that of a later commit has started.

@@ -9,7 +9,15 @@ spec:
   # A timeZone here does not reach the pod: repeat it in --schedule, as in "CRON_TZ=Europe/Berlin 0 3 * * *".
   jobTemplate:
     spec:
+      # A higher limit does not retry a job that has failed, because the new pod finds that the tick is done.
       backoffLimit: 0
+      # Replace a pod that is evicted, as when its node is drained. Otherwise a single cluster loses that tick.
+      podFailurePolicy:
+        rules:
+          - action: Ignore
+            onPodConditions:
+              - type: DisruptionTarget
+                status: "True"
       template:
         spec:
           restartPolicy: Never
