@@ -61,6 +61,8 @@ mod man_page;
 mod option_pairs;
 /// What is printed and what is not.
 mod output;
+/// Settings as people copy them from a provider or a Compose file.
+mod pasted_settings;
 /// The alert and the metrics on random histories, compared with a released program.
 mod same_verdicts;
 /// How real crontabs write a schedule.
