@@ -86,3 +86,26 @@ fn a_password_or_a_socket_path_may_look_like_a_command_line() {
         run.finish().stdout("ran\n").expect_status(0);
     }
 }
+
+#[test]
+fn only_the_default_user_needs_no_password() {
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    let url = |login| format!("redis://{login}@127.0.0.1:{}", server.port());
+    for source in SOURCES {
+        for login in ["default:", "default", ":"] {
+            source.run(&dir, &url(login), &JOB).finish().stdout("ran\n").expect_status(0);
+        }
+        let outcome = source.run(&dir, &url("jobs:"), &JOB).finish();
+        outcome.stderr_contains("a Redis user is given but no password").expect_status(78);
+    }
+    let text = format!("REDLOCK_RUN_URL={}\nREDLOCK_RUN_USER=default\n", server.url());
+    let by_option = Run::on(&server, ["--user", "default"].iter().chain(&JOB));
+    for run in [with_config_file(&dir, &text, &JOB), by_option] {
+        run.finish().stdout("ran\n").expect_status(0);
+    }
+
+    server.redis.send(&["CONFIG", "SET", "requirepass", "S3cr3t"]);
+    let run = || Source::Option.run(&dir, &url("default:"), &JOB);
+    run().finish().stderr_contains("password").expect_status(77);
+    run().env("REDLOCK_RUN_PASSWORD", "S3cr3t").finish().stdout("ran\n").expect_status(0);
+}
