@@ -37,7 +37,8 @@ impl RedisAccess<'_> {
         args: &ServerArgs,
         subcommand: impl FnOnce(RedisAccess) -> Result<ExitStatus>,
     ) -> Result<ProgramExit> {
-        let (mut nodes, default_url) = config::configured_nodes(args)?;
+        let (mut nodes, config::ServerWarnings { default_url, .. }) =
+            config::configured_nodes(args)?;
         let (read, write) = UnixStream::pair().context("cannot create a socket")?;
         let signals = [SIGHUP, SIGINT, SIGQUIT, SIGTERM]
             .into_iter()

@@ -109,3 +109,27 @@ fn only_the_default_user_needs_no_password() {
     run().finish().stderr_contains("password").expect_status(77);
     run().env("REDLOCK_RUN_PASSWORD", "S3cr3t").finish().stdout("ran\n").expect_status(0);
 }
+
+#[test]
+fn a_tls_setting_without_tls_is_reported_by_check_and_a_dry_run_but_not_by_a_run() {
+    let (server, dir) = (Server::start_on_port(&["--appendonly", "yes"]), JobDir::new());
+    let url = server.tcp_url();
+    let dry_run = [&["--dry-run"], &JOB[..]].concat();
+    let assert_reported = |place: &str, run: &dyn Fn(&[&str]) -> Run| {
+        let warning = format!("{place} is ignored, because no address uses TLS");
+        run(&JOB).finish().stdout("ran\n").stderr("").expect_status(0);
+        for (args, status) in [(&["check"][..], 1), (&dry_run, 0)] {
+            let outcome = run(args).finish().stdout_contains(&warning);
+            outcome.stdout_contains("write rediss://").expect_status(status);
+        }
+    };
+    let names =
+        ["REDLOCK_RUN_CACERT", "REDLOCK_RUN_CERT", "REDLOCK_RUN_CERT_KEY", "REDLOCK_RUN_SNI"];
+    for (name, source) in names.into_iter().zip(SOURCES) {
+        assert_reported(name, &|args| source.run(&dir, &url, args).env(name, "unused"));
+        let text = format!("REDLOCK_RUN_URL={url}\n{name}=unused\n");
+        assert_reported(&format!("line 2: {name}"), &|args| with_config_file(&dir, &text, args));
+    }
+    let with_empty_value = Run::on(&server, ["check"]).env("REDLOCK_RUN_CACERT", "''");
+    with_empty_value.finish().any_output().expect_status(0);
+}
