@@ -292,6 +292,35 @@ fn a_certificate_with_only_a_cn_gets_a_hint_that_works() {
     run("localhost.crt").stdout("ran\n").expect_status(0);
 }
 
+/// Not even `--cacert` makes such a certificate usable, so a self-signed one must not get that hint.
+#[test]
+fn a_server_certificate_of_version_1_gets_a_hint_that_works() {
+    let Some(files) = Certificates::make() else { return };
+    let sign = |options: &str| {
+        let line = format!("openssl x509 -req -in ecdsa.csr -text -out ecdsa.crt {options}");
+        let run = Run::of("sh", ["-c", &line]).in_dir(files.file("").as_ref());
+        run.finish().any_output().expect_status(0);
+        std::fs::read_to_string(files.file("ecdsa.crt")).expect("a certificate")
+    };
+    let run = |authority| {
+        let (server, url) = files.server("ecdsa", &[]);
+        sh(&server, &["--url", &url, "--cacert", &files.file(authority)], "echo ran").finish()
+    };
+    for signer in ["-CA ca.crt -CAkey ca.key", "-signkey ecdsa.key"] {
+        if !sign(signer).contains("Version: 1 ") {
+            return crate::support::skip("this openssl writes no certificates of version 1");
+        }
+        for authority in ["ca.crt", "ecdsa.crt"] {
+            run(authority)
+                .stderr_contains("its certificate has X.509 version 1")
+                .stderr_contains("-extfile FILE, where FILE has subjectAltName=")
+                .expect_status(77);
+        }
+    }
+    sign("-CA ca.crt -CAkey ca.key -extfile ecdsa.ext");
+    run("ca.crt").stdout("ran\n").expect_status(0);
+}
+
 /// Three masters with TLS, each with the certificate and the options that `setup` gives for its
 /// number. Returns them with the port of the first.
 fn tls_cluster(
