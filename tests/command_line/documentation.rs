@@ -210,7 +210,7 @@ fn every_command_works_when_pasted() {
                 "crontab" => lines.lines().filter(|line| line.contains('*')).for_each(|entry| {
                     check_crontab_entry(&reader, entry);
                 }),
-                // `secure_setup` checks this one, which needs a server with TLS.
+                // `secure_setup` checks these, which need a server with TLS.
                 "ini" if file.ends_with("tls-and-acl.md") => {}
                 "ini" => check_settings_block(&reader, &lines),
                 "console" => check_console_block(&reader, &lines),

@@ -1,6 +1,6 @@
-//! Follows the complete setup of docs/redis/tls-and-acl.md, and uses every subcommand with it.
+//! Follows the setups of docs/redis/tls-and-acl.md, and uses every subcommand with them.
 
-use super::{blocks, page};
+use super::{blocks, section};
 use crate::support::certificates::Certificates;
 use crate::support::{JobDir, Run};
 
@@ -21,15 +21,29 @@ const EVERY_SUBCOMMAND: &str = r#"
     redlock-run forget 'jobs:*'
     redlock-run check jobs:nightly"#;
 
+const PAGE: &str = "docs/redis/tls-and-acl.md";
+
+#[test]
+fn everything_works_with_a_password_and_tls() {
+    let text = section(PAGE, "Connect with a password and TLS");
+    assert_everything_works("CONFIG SET requirepass PASSWORD", &text);
+}
+
 #[test]
 fn everything_works_with_the_complete_setup() {
+    let text = section(PAGE, "A complete setup");
+    let user = text.lines().find(|line| line.starts_with("ACL SETUSER jobs ")).expect("the user");
+    assert_everything_works(user, &text);
+}
+
+/// Prepares a server with `redis_command`, and connects with the config file that `text` shows.
+fn assert_everything_works(redis_command: &str, text: &str) {
     let Some(files) = Certificates::make() else { return };
     let (server, url) = files.server("ecdsa", &["--appendonly", "yes"]);
-    let (text, dir) = (page("docs/redis/tls-and-acl.md"), JobDir::new());
-    let user = text.lines().find(|line| line.starts_with("ACL SETUSER jobs ")).expect("the user");
-    server.redis.send(&user.split(' ').collect::<Vec<_>>());
+    let dir = JobDir::new();
+    server.redis.send(&redis_command.split(' ').collect::<Vec<_>>());
     let (_, config) =
-        blocks(&text).into_iter().find(|(kind, _)| kind == "ini").expect("the config file");
+        blocks(text).into_iter().find(|(kind, _)| kind == "ini").expect("the config file");
     let config = config.replace("redis.example.com:6380", url.trim_start_matches("rediss://"));
     dir.script("config", &config.replace("/etc/ssl/redis-ca.pem", &files.file("ca.crt")));
     let run = Run::of("sh", ["-ec", &format!("chmod 640 config{EVERY_SUBCOMMAND}")]);
