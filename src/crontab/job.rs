@@ -26,7 +26,6 @@ const SOME_TIME: u64 = 1_800_000_000_000;
 /// Why a line stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReasonToLeave {
-    Reboot,
     Times(ExpressionError),
     InvalidUser,
     /// The command is empty, or begins like an option or a sixth time field.
@@ -104,9 +103,6 @@ pub(super) fn passes_every_cron(text: &str) -> bool {
 }
 
 fn check_columns(job: &JobColumns<'_>) -> Result<(), ReasonToLeave> {
-    if job.times.eq_ignore_ascii_case("@reboot") {
-        return Err(ReasonToLeave::Reboot);
-    }
     check_times(&job.times).map_err(ReasonToLeave::Times)?;
     if job.user.is_none_or(is_user_name) { Ok(()) } else { Err(ReasonToLeave::InvalidUser) }
 }

@@ -50,6 +50,8 @@ pub struct WrappedJob<'a> {
     /// The command's first word, if that word is searched for in `PATH`.
     pub bare_name: Option<&'a [u8]>,
     pub has_pipe: bool,
+    /// cronic exits with code 0 after a failure.
+    pub has_cronic: bool,
 }
 
 /// A command of a user's crontab begins with `root`, so the file has a user column after all.
@@ -118,6 +120,7 @@ fn convert_job<'a>(
         path: variables.path,
         bare_name: command.leading_program().filter(|word| !word.contains(&b'/')),
         has_pipe: command.has(ShellOperator::Pipe),
+        has_cronic: command.unquoted_names().any(|name| name == b"cronic"),
     };
     match job::wrap(job, &command, variables, &keys.new_key(job, &command)) {
         Ok(wrapped) => (wrapped, JobConversion::Wrapped(facts)),

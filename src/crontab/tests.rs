@@ -51,7 +51,7 @@ fn the_whole_command_gets_inside_the_lock() {
 fn a_line_that_needs_a_decision_stays() {
     let container = || Reason::Client { place: "inside the container" };
     for (crontab, format, reason) in [
-        ("@reboot a", User, Reason::Reboot),
+        ("@reboot a", User, Reason::Times(ExpressionError::Reboot)),
         ("0 0 31 2 * a", User, Reason::Times(ExpressionError::Never)),
         ("0 3 a", User, Reason::Times(ExpressionError::Fields(3))),
         ("\u{a0}0 3 * * * a", User, Reason::Times(ExpressionError::Character('\u{a0}'))),

@@ -19,6 +19,7 @@ enum LineRemark {
     AlreadyWrapped,
     Left { why: String, hint: String },
     Pipe,
+    Cronic,
     ProgramNotInPath,
     WrapperNotInPath,
 }
@@ -55,12 +56,13 @@ fn remarks_on(job: &JobConversion<'_>) -> Vec<LineRemark> {
     match job {
         JobConversion::AlreadyWrapped => vec![LineRemark::AlreadyWrapped],
         JobConversion::Left(reason) => vec![explain(reason)],
-        JobConversion::Wrapped(WrappedJob { path, bare_name, has_pipe }) => {
+        JobConversion::Wrapped(WrappedJob { path, bare_name, has_pipe, has_cronic }) => {
             let is_missing = |name: &[u8]| {
                 find_executable_in(OsStr::from_bytes(path), OsStr::from_bytes(name)).is_err()
             };
             let remarks = [
                 has_pipe.then_some(LineRemark::Pipe),
+                has_cronic.then_some(LineRemark::Cronic),
                 bare_name.is_some_and(is_missing).then_some(LineRemark::ProgramNotInPath),
                 is_missing(b"redlock-run").then_some(LineRemark::WrapperNotInPath),
             ];
@@ -80,6 +82,9 @@ impl LineRemark {
                 "a failure in front of the | is recorded as ok",
                 "move the pipeline into a bash script with set -e -o pipefail",
             ),
+            Self::Cronic => {
+                ("a failure behind cronic is recorded as ok", "move cronic in front of redlock-run")
+            }
             Self::ProgramNotInPath => (
                 "on this host, the command's first word is no program in the crontab's PATH",
                 match format {
@@ -101,7 +106,7 @@ impl LineRemark {
 fn explain(reason: &ReasonToLeave) -> LineRemark {
     const USE_A_SCRIPT: &str = "move the command into a script, and convert again";
     let (why, hint): (&str, &str) = match reason {
-        ReasonToLeave::Reboot => (
+        ReasonToLeave::Times(ExpressionError::Reboot) => (
             "@reboot is no scheduled time, so every host still runs the command",
             "a daemon needs redlock-run --standby --key KEY -- COMMAND\n\
              a one-time command takes turns with redlock-run --wait 10m --key KEY -- COMMAND",
