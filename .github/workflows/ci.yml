@@ -30,7 +30,7 @@ jobs:
       - run: sudo env "PATH=$PATH" "HOME=$HOME" "CI=$CI" "RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN" .ci/run
       # A test that is skipped as too slow every week no longer reaches its case.
       - name: List the skipped tests
-        run: sed 's/^/- /' target/flaky.skipped | tee -a "$GITHUB_STEP_SUMMARY"
+        run: sed 's/^/- /' target/ci.skipped | tee -a "$GITHUB_STEP_SUMMARY"
 
   long-tests:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

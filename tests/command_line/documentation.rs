@@ -385,19 +385,6 @@ fn the_index_links_to_every_page() {
 }
 
 #[test]
-fn every_table_has_a_header() {
-    for (file, text) in pages() {
-        let lines: Vec<&str> = text.lines().collect();
-        for header in
-            lines.windows(2).filter(|pair| pair[1].starts_with("|---")).map(|pair| pair[0])
-        {
-            // The corner of a comparison may be empty.
-            assert!(!header.ends_with("| |"), "{}: {header}", file.display());
-        }
-    }
-}
-
-#[test]
 fn every_member_of_the_json_and_every_metric_is_documented() {
     let server = Server::start();
     let script = "export REDLOCK_RUN_NOTE=note

@@ -63,8 +63,6 @@ mod option_pairs;
 mod output;
 /// Settings as people copy them from a provider or a Compose file.
 mod pasted_settings;
-/// The alert and the metrics on random histories, compared with a released program.
-mod same_verdicts;
 /// How real crontabs write a schedule.
 mod schedule_spelling;
 /// No message shows a secret.

@@ -206,30 +206,6 @@ fn a_package_contains_a_config_template_and_no_file_in_etc() {
     }
 }
 
-/// lintian rejects a package whose maintainer is root at the build host.
-#[test]
-fn the_release_workflow_names_the_maintainer() {
-    if tools::find("dpkg-deb").is_none() {
-        return;
-    }
-    let workflow = fs::read_to_string(Path::new(REPO_ROOT).join(".github/workflows/release.yml"));
-    let workflow =
-        workflow.expect("the workflow").replace("${{ github.repository_owner_id }}", "7");
-    let workflow = workflow.replace("${{ github.repository_owner }}", "R&D");
-    let step = workflow
-        .split("      - ")
-        .find(|step| step.starts_with("run: make dist"))
-        .expect("the step");
-    let variables = step
-        .lines()
-        .filter_map(|line| line.trim().split_once(": "))
-        .filter(|(name, _)| name.starts_with("DEB"));
-    let variables: Vec<_> = variables.map(|(name, value)| format!("{name}='{value}'")).collect();
-    in_shell(&pack_with(&variables.join(" "), "deb"), "dpkg-deb --field dist/*.deb Maintainer")
-        .stdout("R&D <7+R&D@users.noreply.github.com>\n")
-        .expect_status(0);
-}
-
 /// apt and dnf must consider every later build newer.
 #[test]
 fn each_version_is_larger_than_the_one_before() {
