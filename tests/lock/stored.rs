@@ -8,7 +8,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, stalls, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 7] = [
+const RELEASES: [&str; 8] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
@@ -16,6 +16,7 @@ const RELEASES: [&str; 7] = [
     include_str!("../fixtures/stored-b31b2f8"),
     include_str!("../fixtures/stored-496647c"),
     include_str!("../fixtures/stored-6ab18f6"),
+    include_str!("../fixtures/stored-0b1ec68"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
