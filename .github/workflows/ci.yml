@@ -4,10 +4,12 @@ on:
   push:
     branches: [main]
   pull_request:
-  # The long tests run once a week. An advisory can also appear without a commit.
+  # The release checks run once a week. An advisory can also appear without a commit.
   schedule:
     - cron: '17 4 * * 1'
   workflow_dispatch:
+  # release.yml waits for these jobs.
+  workflow_call:
 
 permissions:
   contents: read
@@ -32,14 +34,26 @@ jobs:
       - name: List the skipped tests
         run: sed 's/^/- /' target/ci.skipped | tee -a "$GITHUB_STEP_SUMMARY"
 
-  long-tests:
+  list-release-checks:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v7
+      # The job `tests` is the check `ci`.
+      - id: list
+        run: echo "names=$(scripts/release-check --list | jq -cRn '[inputs] - ["ci"]')" >>"$GITHUB_OUTPUT"
+
+  release-check:
+    needs: list-release-checks
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        target: [test-servers, test-slow, test-real, test-assertions, compat, chaos TIME=1200, chaos-plants, simulate N=5000, simulate-plants, trials N=1000]
+        name: ${{ fromJSON(needs.list-release-checks.outputs.names) }}
     steps:
       - uses: actions/checkout@v7
         with:
@@ -47,7 +61,10 @@ jobs:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" "CI=$CI" "RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN" make ${{ matrix.target }}
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" "CI=$CI" "RUSTUP_TOOLCHAIN=$RUSTUP_TOOLCHAIN" make release-check ARGS=${{ matrix.name }}
+      - name: Show the log
+        if: always()
+        run: cat target/release-check/*/*.log
       - name: List the skipped tests
         run: find target -maxdepth 2 -name skipped -exec sed 's/^/- /' {} + | tee -a "$GITHUB_STEP_SUMMARY"
 
@@ -68,5 +85,6 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo install --locked cargo-deny
+      # A later version may need a newer Rust.
+      - run: cargo install --locked cargo-deny@0.22.3
       - run: cargo deny --locked check advisories licenses sources

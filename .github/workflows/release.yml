@@ -5,13 +5,19 @@ on:
     tags: ['v[0-9]*']
 
 permissions:
-  contents: write
+  contents: read
 
 env:
   RUSTUP_TOOLCHAIN: 1.95.0
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
   packages:
+    needs: tests
+    permissions:
+      contents: write
     # The program contains this system's C library. That of later images needs x86-64-v3, which `make dist` refuses.
     runs-on: ubuntu-24.04
     timeout-minutes: 60

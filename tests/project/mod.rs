@@ -8,3 +8,5 @@ mod generated_files;
 mod layers;
 /// Version numbers and package contents.
 pub(crate) mod packages;
+/// The script that runs the checks of a release.
+mod release_check;
