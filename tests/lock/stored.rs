@@ -161,7 +161,11 @@ fn a_tick_completed_by_an_older_version_is_not_run_again() {
         let shift = |value: String, time: u64| {
             value.replace(&time.to_string(), &(now[0] * 1000 + time - written).to_string())
         };
-        server.redis.send(&["SET", key, &times.fold(value.to_owned(), shift)]);
+        // Arguments are compared only with those of a run on the same host.
+        let host = nix::unistd::gethostname().expect("a host name");
+        let holder = record["holder"].as_str().expect("a holder");
+        let value = value.replace(holder, &format!("root@{}", host.display()));
+        server.redis.send(&["SET", key, &times.fold(value, shift)]);
         let dir = JobDir::new();
         write_executable(&dir.path().join("report"), "#!/bin/sh\necho ran\n", 0o755);
         let run = |args: &[&str]| {
