@@ -28,16 +28,11 @@ fn in_shell(dir: &JobDir, line: &str) -> Outcome {
 
 /// Builds a package whose program is a stub that prints "packed".
 pub(crate) fn pack(format: &str) -> JobDir {
-    pack_with("", format)
-}
-
-/// `variables` are assignments of the shell.
-fn pack_with(variables: &str, format: &str) -> JobDir {
     let dir = JobDir::new();
     fs::create_dir(dir.path().join("x86_64")).expect("a directory");
     write_executable(&dir.path().join("x86_64/redlock-run"), "#!/bin/sh\necho packed\n", 0o755);
     let script = shell_word(format!("{REPO_ROOT}/scripts/package").as_bytes());
-    in_shell(&dir, &format!("{variables} {script} x86_64 {format}")).any_output().expect_status(0);
+    in_shell(&dir, &format!("{script} x86_64 {format}")).any_output().expect_status(0);
     dir
 }
 
