@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 
 const NEXT_STEPS: &str = "next, give each job a --time-limit in front of its --key, and run redlock-run check on each host";
 
-/// What there is to say about a line. The messages come in the order of the variants.
+/// What there is to say about a line.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum LineRemark {
     AlreadyWrapped,
@@ -34,7 +34,10 @@ pub(super) fn describe_conversion(
             lines_by_remark.entry(remark).or_default().push(*line);
         }
     }
-    let remarks = lines_by_remark
+    // The lines that need a decision come first, in the order of the file.
+    let mut remarks = Vec::from_iter(lines_by_remark);
+    remarks.sort_by_key(|(remark, lines)| (!matches!(remark, LineRemark::Left { .. }), lines[0]));
+    let remarks = remarks
         .iter()
         .map(|(remark, lines)| format!("{}: {}", name_lines(lines), remark.describe(format)));
     remarks.chain([summary(jobs)]).collect::<Vec<_>>().join("\n")
