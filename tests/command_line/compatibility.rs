@@ -26,11 +26,6 @@ pub(super) struct Release {
 }
 
 impl Release {
-    /// Whether it was built from this `commit`, as `scripts/compat` names it.
-    pub(super) fn is(&self, commit: &str) -> bool {
-        self.program.parent().is_some_and(|dir| dir.ends_with(commit))
-    }
-
     /// A file of its sources.
     pub(super) fn page(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.program.with_file_name("source").join(name)).ok()
