@@ -49,7 +49,8 @@ pub struct WrappedJob<'a> {
     pub path: &'a [u8],
     /// The command's first word, if that word is searched for in `PATH`.
     pub bare_name: Option<&'a [u8]>,
-    pub has_pipe: bool,
+    /// The command has a pipe, and does not set `pipefail`.
+    pub has_unchecked_pipe: bool,
     /// cronic exits with code 0 after a failure.
     pub has_cronic: bool,
 }
@@ -119,7 +120,8 @@ fn convert_job<'a>(
     let facts = WrappedJob {
         path: variables.path,
         bare_name: command.leading_program().filter(|word| !word.contains(&b'/')),
-        has_pipe: command.has(ShellOperator::Pipe),
+        has_unchecked_pipe: command.has(ShellOperator::Pipe)
+            && command.words().all(|word| word != b"pipefail"),
         has_cronic: command.unquoted_names().any(|name| name == b"cronic"),
     };
     match job::wrap(job, &command, variables, &keys.new_key(job, &command)) {

@@ -51,7 +51,7 @@ fn summary(jobs: &[(usize, JobConversion<'_>)]) -> String {
             1 => "1 job".to_owned(),
             count => format!("{count} jobs"),
         };
-    let hint = "put back the old line of each job that every host must run, such as log rotation";
+    let hint = "after the last conversion, put back the old line of each job that concerns its own host, such as log rotation or a watchdog";
     format!("{wrapped} will now run on only one host\n{}\n{NEXT_STEPS}", format_hint(hint))
 }
 
@@ -59,12 +59,12 @@ fn remarks_on(job: &JobConversion<'_>) -> Vec<LineRemark> {
     match job {
         JobConversion::AlreadyWrapped => vec![LineRemark::AlreadyWrapped],
         JobConversion::Left(reason) => vec![explain(reason)],
-        JobConversion::Wrapped(WrappedJob { path, bare_name, has_pipe, has_cronic }) => {
+        JobConversion::Wrapped(WrappedJob { path, bare_name, has_unchecked_pipe, has_cronic }) => {
             let is_missing = |name: &[u8]| {
                 find_executable_in(OsStr::from_bytes(path), OsStr::from_bytes(name)).is_err()
             };
             let remarks = [
-                has_pipe.then_some(LineRemark::Pipe),
+                has_unchecked_pipe.then_some(LineRemark::Pipe),
                 has_cronic.then_some(LineRemark::Cronic),
                 bare_name.is_some_and(is_missing).then_some(LineRemark::ProgramNotInPath),
                 is_missing(b"redlock-run").then_some(LineRemark::WrapperNotInPath),
@@ -83,7 +83,7 @@ impl LineRemark {
             Self::Left { why, hint } => (&format!("not converted, because {why}"), hint),
             Self::Pipe => (
                 "a failure in front of the | is recorded as ok",
-                "move the pipeline into a bash script with set -e -o pipefail",
+                r"let the new line start a bash script with set -e -o pipefail; in a script, write % for \%",
             ),
             Self::Cronic => {
                 ("a failure behind cronic is recorded as ok", "move cronic in front of redlock-run")
@@ -99,7 +99,7 @@ impl LineRemark {
             ),
             Self::WrapperNotInPath => (
                 "this host has no redlock-run in the crontab's PATH, whose default is /usr/bin:/bin",
-                "add its directory to a line PATH=… above the jobs, as in PATH=/usr/bin:/bin:/usr/local/bin",
+                "set or extend PATH= above the jobs; command -v redlock-run shows which directory to add",
             ),
         };
         format!("{fact}\n{}", format_hint(hint))
@@ -111,7 +111,7 @@ fn explain(reason: &ReasonToLeave) -> LineRemark {
     let (why, hint): (&str, &str) = match reason {
         ReasonToLeave::Times(ExpressionError::Reboot) => (
             "@reboot is no scheduled time, so every host still runs the command",
-            "a daemon needs redlock-run --standby --key KEY -- COMMAND\n\
+            "move a daemon to a service that restarts redlock-run --standby --key KEY -- COMMAND\n\
              a one-time command takes turns with redlock-run --wait 10m --key KEY -- COMMAND",
         ),
         ReasonToLeave::Times(error) => {
@@ -133,16 +133,17 @@ fn explain(reason: &ReasonToLeave) -> LineRemark {
             "the command begins with a test, and a host that fails the test would use up the tick",
             "keep a test of the host in front of redlock-run; move any other into a script with its command, and convert again",
         ),
-        ReasonToLeave::Percent => {
-            ("most cron daemons cut a command at a % without a backslash", USE_A_SCRIPT)
-        }
+        ReasonToLeave::Percent => (
+            "most cron daemons cut a command at a % without a backslash",
+            r"write \% (but not for BusyBox crond) or move the command into a script, and convert again",
+        ),
         ReasonToLeave::Continuation => (
             "the line ends with a backslash, which only some cron daemons take for a continuation",
             "write the command on one line, and convert again",
         ),
         ReasonToLeave::Background => (
             "& starts a command in the background, where it would run without the lock",
-            "remove the &, or use a script that ends with wait, and convert again",
+            "remove the &, quote it if it is part of a URL, or use a script that ends with wait, and convert again",
         ),
         ReasonToLeave::BashRedirection => (
             "in dash, &> starts the command in the background, where it would run without the lock",
@@ -154,7 +155,7 @@ fn explain(reason: &ReasonToLeave) -> LineRemark {
         ),
         ReasonToLeave::Dispatcher => (
             "the command is a dispatcher, in which one slow task would make all hosts skip the others",
-            "every host still runs its tasks, so lock them one by one",
+            "every host still runs its tasks, so give each task that must run only once a lock of its own",
         ),
         ReasonToLeave::UnknownShell => {
             ("the crontab's SHELL may not read quotes as sh does", USE_A_SCRIPT)
