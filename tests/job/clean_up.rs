@@ -114,6 +114,18 @@ fn the_run_names_the_program_that_it_kills_and_the_cure() {
     run.finish().stdout(format!("{shell}\n")).stderr(message).expect_signal(SIGTERM);
 }
 
+#[test]
+fn with_a_kill_after_of_zero_the_run_does_not_advise_to_raise_it() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    let script = "(trap '' TERM; exec tail -f /dev/null) & wait";
+    let mut run = sh(&server, &["--kill-after", "0"], script).in_dir(dir.path()).spawn();
+    let program = dir.one("tail").pid;
+    run.signal(SIGTERM);
+    let message =
+        format!("redlock-run: sent SIGKILL to 'tail' (pid {program}), because --kill-after is 0\n");
+    run.finish().stderr(message).expect_signal(SIGTERM);
+}
+
 /// timeout(1) has a process group of its own, which the job's signal has not reached.
 #[test]
 fn a_program_that_a_clean_up_has_started_gets_no_signal() {

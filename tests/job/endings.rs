@@ -314,12 +314,15 @@ fn unkillable_leftovers_are_reported_and_the_lock_is_not_released() {
     let leftover = dir.one("tail");
     let Some(freezer) = freeze(&leftover) else { return };
     run.signal(SIGTERM);
-    run.wait_for_stderr("after SIGKILL; lock 'job' is kept until its last process has ended");
+    run.wait_for_stderr(&format!(
+        "'tail' (pid {}) is still running after SIGKILL; lock 'job' is kept until",
+        leftover.pid
+    ));
     // Longer than one lease, to prove that the lock is renewed.
     stays("the lock is kept", Duration::from_secs(4), || server.redis.exists(KEY));
     freezer.thaw();
     assert_held_until_dead(&server, &[leftover]);
-    run.finish().stderr_contains("(sudo)").any_output().expect_signal(SIGTERM);
+    run.finish().stderr_contains("stuck in the kernel").any_output().expect_signal(SIGTERM);
     assert!(!server.redis.exists(KEY));
 }
 

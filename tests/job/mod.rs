@@ -16,10 +16,14 @@ mod endings;
 mod exit_status;
 /// All of the job's processes end in time, even if the wrapper or the guard is killed or stopped.
 mod guard;
+/// Jobs that `/proc` does not show.
+mod hidden;
 /// Signals before the job starts.
 mod interrupts;
 /// Real launchers, such as su and sudo, against every way to end a job.
 mod launchers;
+/// Processes that ignore the first signal, or that are found late.
+mod missed_signals;
 /// Unusual jobs and systems.
 mod odd_jobs;
 /// Containers in which no thread can be started.

@@ -26,7 +26,6 @@ pub(crate) mod lease;
 pub(crate) mod moment;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod network;
-mod old_docker;
 pub(crate) mod outcome;
 #[allow(dead_code)] // Not used by the other test programs.
 pub(crate) mod past;
@@ -42,6 +41,7 @@ pub(crate) mod rng;
 pub(crate) mod run;
 pub(crate) mod running;
 pub(crate) mod scratch;
+mod seccomp;
 pub(crate) mod sentinels;
 pub(crate) mod server;
 mod signals;

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use super::client::Client;
-use super::old_docker::forbid_clone3;
 use super::outcome::Outcome;
 use super::running::Running;
+use super::seccomp::forbid_call;
 use super::server::Server;
 use super::{lanes, scratch, stalls};
 
@@ -74,7 +74,13 @@ impl Run {
 
     /// Makes clone3(2) fail, as Docker does before 20.10.10.
     pub(crate) fn in_old_docker(mut self) -> Self {
-        forbid_clone3(&mut self.command);
+        forbid_call(&mut self.command, nix::libc::SYS_clone3);
+        self
+    }
+
+    /// Makes `pidfd_open` fail, as on an old kernel.
+    pub(crate) fn without_pidfds(mut self) -> Self {
+        forbid_call(&mut self.command, nix::libc::SYS_pidfd_open);
         self
     }
 

@@ -12,7 +12,7 @@ use crate::support::job_dir::chmod;
 use crate::support::jobs::write_executable;
 use crate::support::pty::Pty;
 use crate::support::wait::{SOON, stays, wait_for};
-use crate::support::{JobDir, Process, Run, Server, stalls, wait_until};
+use crate::support::{JobDir, Process, Run, Running, Server, proc, stalls, wait_until};
 
 /// The worker needs 0.2 s to clean up after its first signal. Its child never exits, so that every
 /// cell also has a process that needs KILL. Both write each signal into the file `log`.
@@ -86,6 +86,8 @@ pub(super) struct History {
     /// The worker or its child was alive when the lock was free. For a deleted key, that is when
     /// the run had exited.
     pub(super) outlived_lock: bool,
+    /// Whether redlock-run is permitted to signal the worker.
+    pub(super) may_signal: bool,
     /// The lines that the worker and its child have written.
     pub(super) log: String,
     pub(super) stderr: String,
@@ -120,15 +122,34 @@ impl<'a> Scene<'a> {
         Self { server, launcher, key: format!("job{}", NEXT.fetch_add(1, Ordering::Relaxed)), dir }
     }
 
-    /// Runs the launcher with a worker that exits at once. The error is what it has printed.
+    /// Runs the bare launcher with a worker that exits at once. The error is what it has printed.
     pub(super) fn try_launcher(&self) -> Result<(), String> {
         self.dir.script("over", "");
-        let outcome = self.run(Terminal::Without, "").finish();
+        let outcome = self.bare(Terminal::Without).finish();
         if self.log().contains("worker is") {
             return Ok(());
         }
         let printed = format!("{} {}", outcome.stderr_text(), self.stderr());
         Err(printed.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
+    /// Checks that the bare launcher repeats a TERM that every process gets, as from systemd.
+    pub(super) fn assert_repeats_signal_without_us(&self, terminal: Terminal) {
+        let (first, _running, _pty) = start(self.bare(terminal), terminal);
+        let job = self.await_worker(&first).expect("the launcher works");
+        // The launcher comes last, because the kernel would merge two pending signals. The worker
+        // is left out, because the launcher would exit with it.
+        let count = || self.log().matches("child got 15").count();
+        let is_child =
+            |it: &&Process| self.log().lines().any(|line| line == format!("child is {}", it.pid));
+        job.iter().find(is_child).expect("the child").signal(SIGTERM);
+        wait_until("the child has the signal", SOON, || count() == 1);
+        let is_launcher =
+            |it: &Process| !matches!(proc::name(it.pid).as_deref(), Some("sh" | "worker"));
+        for launcher in self.dir.processes().into_iter().filter(is_launcher) {
+            launcher.signal(SIGTERM);
+        }
+        wait_until("the launcher repeats the signal without redlock-run", SOON, || count() > 1);
     }
 
     /// Returns `None` if the machine was so slow that the job was ended before it was ready.
@@ -137,12 +158,7 @@ impl<'a> Scene<'a> {
         let began = Instant::now();
         let limit = format!("--time-limit {}ms", TIME_LIMIT.as_millis());
         let run = self.run(terminal, if way == Way::TimeLimit { &limit } else { "" });
-        let (running, mut pty) = match terminal {
-            Terminal::Without => (Some(run.spawn()), None),
-            Terminal::With => (None, Some(Pty::spawn(run.into_command()))),
-        };
-        let wrapper = running.as_ref().map(crate::support::Running::wrapper);
-        let wrapper = wrapper.or_else(|| pty.as_ref().map(Pty::leader)).expect("one of them");
+        let (wrapper, _running, mut pty) = start(run, terminal);
         let job = self.await_worker(&wrapper).filter(|_| began.elapsed() < TIME_LIMIT)?;
         self.end(way, &wrapper, pty.as_mut());
         let outlived_lock = wait_for(&format!("the end after {way:?}, {terminal:?}"), SOON, || {
@@ -162,30 +178,34 @@ impl<'a> Scene<'a> {
             wrapper.is_dead() && !self.server.redis.exists(&self.key)
         });
         let longest_stall = stalls::longest_since(began);
-        Some(History { way, outlived_lock, log: self.log(), stderr: self.stderr(), longest_stall })
+        let may_signal = !matches!(self.launcher.user, User::OrdinaryWithSudo(_));
+        Some(History {
+            way,
+            outlived_lock,
+            may_signal,
+            log: self.log(),
+            stderr: self.stderr(),
+            longest_stall,
+        })
     }
 
-    /// Every program in the line replaces itself by the next, so redlock-run has the first pid.
     fn run(&self, terminal: Terminal, options: &str) -> Run {
-        let sudo_as = |defaults: &str, user: &str| {
-            let rules =
-                format!("Defaults {defaults}, !fqdn, !syslog\nALL ALL=(ALL) NOPASSWD: ALL\n");
-            self.dir.script("sudoers", &rules);
-            chmod(&self.dir.path().join("sudoers"), 0o440);
-            format!(
-                r#"unshare -m sh -c 'mount --bind sudoers /etc/sudoers && exec "$@"' sh {user}"#
-            )
-        };
-        let user = match self.launcher.user {
-            User::Any | User::Root => String::new(),
-            User::RootWithSudo(defaults) => sudo_as(defaults, ""),
-            User::OrdinaryWithSudo => sudo_as("!use_pty", "setpriv --reuid=nobody --clear-groups"),
-        };
-        let session = if terminal == Terminal::Without { "setsid" } else { "" };
         let (key, line) = (&self.key, self.launcher.line);
-        let script = format!(
-            "exec 2>stderr {session} {user} redlock-run --key {key} {OPTIONS} {options} {line}"
-        );
+        self.shell(terminal, &format!("redlock-run --key {key} {OPTIONS} {options} {line}"))
+    }
+
+    /// The launcher without redlock-run.
+    fn bare(&self, terminal: Terminal) -> Run {
+        let line = self.launcher.line.trim_start_matches("--signal-main ");
+        let shell = if line.starts_with("-c ") { "sh" } else { "" };
+        self.shell(terminal, &format!("{shell} {line}"))
+    }
+
+    /// Every program before `command` replaces itself by the next, so `command` has the first pid.
+    fn shell(&self, terminal: Terminal, command: &str) -> Run {
+        let user = self.launcher.user.prefix(&self.dir);
+        let session = if terminal == Terminal::Without { "setsid" } else { "" };
+        let script = format!("exec 2>stderr {session} {user} {command}");
         Run::of("sh", ["-c", &script])
             .env("REDLOCK_RUN_URL", self.server.url())
             .in_dir(self.dir.path())
@@ -231,4 +251,15 @@ impl<'a> Scene<'a> {
     fn stderr(&self) -> String {
         fs::read_to_string(self.dir.path().join("stderr")).unwrap_or_default()
     }
+}
+
+/// Returns the first process of `run`, and what must be kept for as long as it runs.
+fn start(run: Run, terminal: Terminal) -> (Process, Option<Running>, Option<Pty>) {
+    let (running, pty) = match terminal {
+        Terminal::Without => (Some(run.spawn()), None),
+        Terminal::With => (None, Some(Pty::spawn(run.into_command()))),
+    };
+    let first = running.as_ref().map(Running::wrapper);
+    let first = first.or_else(|| pty.as_ref().map(Pty::leader)).expect("one of them");
+    (first, running, pty)
 }

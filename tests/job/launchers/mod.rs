@@ -3,10 +3,12 @@
 
 mod cell;
 mod rules;
+mod services;
 
 use std::sync::Mutex;
 
-use crate::support::{Server, in_parallel, skip, stalls, tools};
+use crate::support::job_dir::chmod;
+use crate::support::{JobDir, Server, in_parallel, skip, stalls, tools};
 use cell::{Ending, Scene, Terminal, Way};
 use rules::{Excuse, Fault};
 
@@ -37,7 +39,22 @@ enum User {
     /// Root, with these `Defaults` in a private sudoers file.
     RootWithSudo(&'static str),
     /// A user who may use sudo, but may not signal the processes that sudo starts.
-    OrdinaryWithSudo,
+    OrdinaryWithSudo(&'static str),
+}
+
+impl User {
+    /// The words that run a command in `dir` as this user.
+    fn prefix(self, dir: &JobDir) -> String {
+        let (defaults, user) = match self {
+            Self::Any | Self::Root => return String::new(),
+            Self::RootWithSudo(defaults) => (defaults, ""),
+            Self::OrdinaryWithSudo(defaults) => (defaults, "setpriv --reuid=nobody --clear-groups"),
+        };
+        let rules = format!("Defaults {defaults}, !fqdn, !syslog\nALL ALL=(ALL) NOPASSWD: ALL\n");
+        dir.script("sudoers", &rules);
+        chmod(&dir.path().join("sudoers"), 0o440);
+        format!(r#"unshare -m sh -c 'mount --bind sudoers /etc/sudoers && exec "$@"' sh {user}"#)
+    }
 }
 
 /// For a launcher that forwards signals to a worker which has got them already.
@@ -67,6 +84,12 @@ fn assert_row(name: &str, launcher: &Launcher) {
         return skip(&format!("{name} does not work here: {why}"));
     }
     let endings = Ending::all();
+    for terminal in [Terminal::Without, Terminal::With] {
+        let column = endings.iter().copied().filter(|ending| ending.terminal == terminal);
+        if column.flat_map(launcher.excuses).any(|(_, excuse)| excuse == Excuse::SameWithoutUs) {
+            Scene::new(&server, launcher, &python).assert_repeats_signal_without_us(terminal);
+        }
+    }
     let cells = Mutex::new(Vec::new());
     in_parallel(endings.len().try_into().expect("a few"), |number| {
         let ending = endings[number as usize];
@@ -133,10 +156,7 @@ fn flock() {
 fn make() {
     // After HUP, make waits for its children without forwarding the signal.
     let survives = Some(Way::ClosedTerminal);
-    assert_row(
-        "make",
-        &Launcher { excuses: repeats_signals, survives, ..Launcher::new("make -s") },
-    );
+    assert_row("make", &Launcher { survives, ..Launcher::new("make -s") });
 }
 
 #[test]
@@ -188,6 +208,6 @@ fn sudo_by_an_ordinary_user() {
     let line = "sudo -u daemon ./worker";
     assert_row(
         "sudo, not root",
-        &Launcher { user: User::OrdinaryWithSudo, excuses, ..Launcher::new(line) },
+        &Launcher { user: User::OrdinaryWithSudo("!use_pty"), excuses, ..Launcher::new(line) },
     );
 }

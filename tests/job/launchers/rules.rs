@@ -25,11 +25,13 @@ pub(super) enum Fault {
     CleanUpAborted,
     /// The child got KILL, and the run did not say so.
     KillNotReported,
+    /// The child may not be signalled, and the run did not name it or claimed to have killed it.
+    SurvivorMisreported,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// The launcher does the same without redlock-run.
+    /// The launcher does the same without redlock-run. Each row with this excuse checks that.
     SameWithoutUs,
     /// The worker belongs to a user whom redlock-run may not signal.
     AnotherUser,
@@ -84,12 +86,15 @@ fn faults(history: &History) -> Vec<Fault> {
     };
     // A run that was killed cannot report anything.
     let is_reported = history.way == Way::Kill || history.stderr.contains("sent SIGKILL to '");
+    let names_survivor = history.stderr.contains("redlock-run: 'worker' (pid ")
+        && !history.stderr.contains("sent SIGKILL to 'worker'");
     [
         (Fault::NoSignal, !has_signal("worker") || !has_signal("child")),
         (Fault::SignalRepeated, is_repeated("worker")),
         (Fault::SignalRepeatedLater, is_repeated("child")),
         (Fault::CleanUpAborted, has_signal("worker") && !history.log.contains("has finished")),
-        (Fault::KillNotReported, !is_reported),
+        (Fault::KillNotReported, history.may_signal && !is_reported),
+        (Fault::SurvivorMisreported, !history.may_signal && !names_survivor),
     ]
     .into_iter()
     .filter_map(|(fault, is_present)| is_present.then_some(fault))
