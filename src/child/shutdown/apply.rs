@@ -69,7 +69,7 @@ impl Shutdown {
         let living = positions.filter(|(index, _)| !processes[*index].is_dead);
         let mut must_end: MustEnd = living.filter_map(due).collect();
         let to_signal = take_due(&mut must_end, now, |due| &mut due.signal_at);
-        if !to_signal.is_empty() && ending.scope == EndScope::Group {
+        if !to_signal.is_empty() && ending.scope == EndScope::Workers {
             // The signal may reach a launcher such as su, which then ends only its own shell.
             let noted: Vec<_> = self.work_sessions.iter().copied().collect();
             let is_clean_up = |leader: &Process| self.ledger.has_signal(leader.pid);
@@ -93,7 +93,7 @@ impl Shutdown {
             return;
         }
         let policy = self.plan.policy;
-        let signal_for_group = match self.leader_end.filter(|_| ending.scope == EndScope::Group) {
+        let signal_for_group = match self.leader_end.filter(|_| ending.scope == EndScope::Workers) {
             Some(end) => end.signal_for_group(self.plan.shared.last_signal(), policy),
             None => policy.term_signal,
         };

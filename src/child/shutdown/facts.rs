@@ -23,7 +23,7 @@ impl Shutdown {
             (EndScope::Tree, self.triggers.kill_at())
         } else {
             let kill_at = leader_ended_at.map(|at| at + self.plan.policy.kill_after);
-            let scope = self.plan.shared.scope_that_must_end().min(EndScope::Group);
+            let scope = self.plan.shared.scope_that_must_end().min(EndScope::Workers);
             (scope, kill_at.unwrap_or(BootTime::NEVER))
         };
         let first_kill = self.sent_kill.map_or(now.max(kill_at), |kill| kill.first_sent_at);
@@ -41,7 +41,7 @@ impl Shutdown {
     pub(super) fn layout(&mut self, scope: EndScope, processes: &[Process]) -> JobLayout {
         let parent = getpid().as_raw();
         // Sessions make a difference only while the job's daemons may live.
-        let leaderless_sessions = if scope == EndScope::Group {
+        let leaderless_sessions = if scope == EndScope::Workers {
             self.leaderless_sessions(processes, parent)
         } else {
             Vec::new()
@@ -90,7 +90,7 @@ impl Shutdown {
         processes: &[Process],
         layout: &JobLayout,
     ) {
-        let Some(end) = self.leader_end.filter(|_| scope == EndScope::Group) else {
+        let Some(end) = self.leader_end.filter(|_| scope == EndScope::Workers) else {
             return self.ledger.update(processes, self.leader, BootTime::NEVER, |_| Signalled::No);
         };
         let known = end.group_is_signalled(self.plan.shared.last_signal());
@@ -117,7 +117,7 @@ impl Shutdown {
     /// other signal yet. KILL for su would leave its whole session running.
     pub(super) fn holds_back_hang_up(&self, scope: EndScope, process: &Process) -> bool {
         use SentSignal::{ToGroup, ToLeader};
-        scope == EndScope::Group
+        scope == EndScope::Workers
             && matches!(
                 self.plan.shared.last_signal(),
                 Some(ToGroup(libc::SIGHUP) | ToLeader(libc::SIGHUP))

@@ -248,7 +248,7 @@ impl Shutdown {
         self.leader_end = Some(end);
         self.triggers.note_leader_end();
         if end.ends_the_job() {
-            shared.require_end(EndScope::Group);
+            shared.require_end(EndScope::Workers);
         }
         if matches!(status, JobStatus::Exited(_)) {
             self.ledger.raise_all(Signalled::Perhaps);

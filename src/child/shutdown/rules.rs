@@ -84,7 +84,7 @@ pub(super) fn due_signals(
     let is_whole_job = ending.scope == EndScope::Tree;
     let must_end = match role {
         Role::Leader => true,
-        Role::Worker => ending.scope >= EndScope::Group,
+        Role::Worker => ending.scope >= EndScope::Workers,
         Role::Daemon => is_whole_job,
     };
     let is_left_to_nested_run = match nesting {
@@ -122,8 +122,8 @@ mod tests {
             kill_guards_at: at(22),
         };
         let finished = ending(EndScope::Leader, Some(10), false);
-        let asked = ending(EndScope::Group, None, false);
-        let left = ending(EndScope::Group, Some(10), false);
+        let asked = ending(EndScope::Workers, None, false);
+        let left = ending(EndScope::Workers, Some(10), false);
         let whole = ending(EndScope::Tree, None, false);
         let whole_main = ending(EndScope::Tree, None, true);
         let whole_left = ending(EndScope::Tree, Some(10), true);

@@ -22,8 +22,8 @@ impl TerminationRequest {
 }
 
 impl Job {
-    /// Sends `signal` to the job for `redlock-run stop`, and requires the job's whole process group
-    /// to end. Returns false if the job has not started yet.
+    /// Sends `signal` to the job for `redlock-run stop`, and requires all but its daemons to
+    /// end. Returns false if the job has not started yet.
     ///
     /// This does not set `JobEnd::wrapper_signalled`, because unlike a signal to the wrapper, a
     /// stop request does not suggest that the host is going down.
@@ -33,7 +33,7 @@ impl Job {
         if has_job {
             self.note_work_sessions(leader, false);
             self.state.was_stopped = true;
-            self.plan.shared.require_end(EndScope::Group);
+            self.plan.shared.require_end(EndScope::Workers);
             self.forwarder.send_signal(signal, leader);
             if Process::is_stopped(leader) {
                 sys::send_signal(leader, libc::SIGCONT);
@@ -121,11 +121,11 @@ impl Job {
         child_changed
     }
 
-    /// Records that a signal asked the job to terminate. Its whole group must then end, not only
+    /// Records that a signal asked the job to terminate. Its workers must then end, not only
     /// the leader.
     pub(super) fn record_termination_request(&mut self) {
         self.state.wrapper_signalled = true;
-        self.plan.shared.require_end(EndScope::Group);
+        self.plan.shared.require_end(EndScope::Workers);
         self.parent.wake_guard();
     }
 }
