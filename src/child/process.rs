@@ -183,10 +183,18 @@ pub(super) fn is_dying(pid: i32) -> bool {
         .any(|signal| pending & !blocked & !handled & 1 << (signal - 1) != 0)
 }
 
-/// Whether the process has been sent `signal`, but keeps it blocked.
-pub(super) fn holds_back(pid: i32, signal: i32) -> bool {
-    let [pending, blocked] = signal_masks(pid, ["ShdPnd:", "SigBlk:"]);
-    pending & blocked & 1 << (signal - 1) != 0
+pub(super) fn ignores(pid: i32, signal: i32) -> bool {
+    let [ignored] = signal_masks(pid, ["SigIgn:"]);
+    ignored & 1 << (signal - 1) != 0
+}
+
+/// Whether the process does nothing about `signal`, which it has been sent: it ignores the signal,
+/// or leaves a HUP pending, as su does. Other blocked signals do not count, because programs block
+/// signals in order to read them.
+pub(super) fn cannot_act_on(pid: i32, signal: i32) -> bool {
+    let [ignored, pending, blocked] = signal_masks(pid, ["SigIgn:", "ShdPnd:", "SigBlk:"]);
+    let held_back = if signal == libc::SIGHUP { pending & blocked } else { 0 };
+    (ignored | held_back) & 1 << (signal - 1) != 0
 }
 
 /// Reads sets of signals from `/proc/PID/status`. They are empty if there is no such process.

@@ -32,13 +32,19 @@ pub(super) struct TreeMember {
 
 impl TreeMember {
     pub(super) fn send_signal(&self, signal: i32) {
+        self.try_send_signal(signal);
+    }
+
+    /// Returns false if there is no safe way to address the process.
+    pub(super) fn try_send_signal(&self, signal: i32) -> bool {
         match &self.pidfd {
             Some(pidfd) => pidfd.send_signal(signal),
             None if sys::is_unreaped_child(self.process.pid) => {
                 sys::send_signal(self.process.pid, signal);
             }
-            None => {}
+            None => return false,
         }
+        true
     }
 
     /// Names the process for the report of a KILL, unless it is a guard or is known to have died.

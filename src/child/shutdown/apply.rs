@@ -1,15 +1,16 @@
 //! Applies `rules` to the processes of the last scan, and sends the signals that are due.
 
+use super::ledger::{Receipt, Sent};
 use super::positions::{JobLayout, positions};
-use super::rules::{DueSignals, Ending, Signalled, due_signals};
+use super::rules::{DueSignals, Ending, due_signals};
 use super::{SentKill, Shutdown};
 use crate::child::end::KillReason;
 use crate::child::message::Report;
 use crate::child::process::Process;
-use crate::child::sessions::attached_sessions;
 use crate::child::shared_state::EndScope;
 use crate::child::sys;
 use crate::child::tree::TreeMember;
+use crate::child::work_sessions::Evidence;
 use crate::clock::BootTime;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ type MustEnd = Vec<(usize, DueSignals)>;
 
 impl Shutdown {
     /// Applies the rules to a new scan. Then reports the job's end, or plans the next scan.
-    pub(super) fn apply_rules_and_wait(&mut self, send_report: &mut dyn FnMut(Report)) {
+    pub(super) fn handle_new_scan(&mut self, send_report: &mut dyn FnMut(Report)) {
         let (ending, layout, must_end) = self.apply_rules(send_report);
         let now = BootTime::now();
         let process = |(index, _): &(usize, DueSignals)| self.tree.members()[*index].process;
@@ -38,7 +39,7 @@ impl Shutdown {
         if self.sent_kill.is_some_and(|kill| now < kill.first_sent_at + QUICK_KILL_PERIOD) {
             self.pace.scan_for_next_kill(now);
         }
-        if self.leader_end.is_none() && self.sent_kill.is_none() {
+        if self.leader_end.is_none() && ending.scope != EndScope::Tree {
             return;
         }
         if may_have_missed {
@@ -58,12 +59,13 @@ impl Shutdown {
         let now = BootTime::now();
         let ending = self.ending(now);
         let processes: Vec<_> = self.tree.members().iter().map(|member| member.process).collect();
+        if ending.scope == EndScope::Workers {
+            self.update_work_sessions(&processes);
+        }
         let layout = self.layout(ending.scope, &processes);
-        self.update_ledger(ending.scope, &processes, &layout);
+        self.update_ledger(ending.scope, &processes, layout.session);
         let due = |(index, position)| {
-            let is_held_back = self.holds_back_hang_up(ending.scope, &processes[index]);
-            let signalled = if is_held_back { Signalled::Perhaps } else { self.ledger.get(index) };
-            Some((index, due_signals(ending, position, signalled)?))
+            Some((index, due_signals(ending, position, self.ledger.get(index))?))
         };
         let positions = positions(&processes, &layout).into_iter().enumerate();
         let living = positions.filter(|(index, _)| !processes[*index].is_dead);
@@ -71,14 +73,22 @@ impl Shutdown {
         let to_signal = take_due(&mut must_end, now, |due| &mut due.signal_at);
         if !to_signal.is_empty() && ending.scope == EndScope::Workers {
             // The signal may reach a launcher such as su, which then ends only its own shell.
-            let noted: Vec<_> = self.work_sessions.iter().copied().collect();
-            let is_clean_up = |leader: &Process| self.ledger.has_signal(leader.pid);
-            let found =
-                attached_sessions(&processes, layout.parent, layout.session, &noted, is_clean_up);
-            self.work_sessions.extend(found);
+            self.work_sessions.note(Evidence::BeforeSignal {
+                processes: &processes,
+                parent: layout.parent,
+                job_session: layout.session,
+                is_new: &|leader| self.ledger.has_signal(leader.pid),
+            });
+        }
+        let unreached = self.send_termination_signal(ending, now, &to_signal);
+        if unreached.len() < to_signal.len() {
+            // The scan may have missed a process, or the signal may have no effect.
             self.pace.scan_soon(now);
         }
-        self.send_termination_signal(ending, &to_signal);
+        let is_complete = must_end.iter().all(|(_, due)| due.signal_at == BootTime::NEVER);
+        if ending.scope == EndScope::Tree && !ending.spares_workers() && is_complete {
+            self.ledger.note_whole_job(now, &unreached);
+        }
         if now >= ending.kill_at && (ending.scope == EndScope::Tree || !must_end.is_empty()) {
             let to_kill = take_due(&mut must_end, now, |due| &mut due.kill_at);
             self.send_kill(now, &to_kill, send_report);
@@ -88,46 +98,44 @@ impl Shutdown {
 
     /// Sends the termination signal to the processes at `indices`. The leader's own group gets it
     /// as a whole, so that a process which was forked since the scan gets it too.
-    fn send_termination_signal(&mut self, ending: Ending, indices: &[usize]) {
-        if indices.is_empty() {
-            return;
-        }
+    ///
+    /// Returns the processes that cannot be reached yet, because they have no pidfd.
+    fn send_termination_signal(
+        &mut self,
+        ending: Ending,
+        at: BootTime,
+        indices: &[usize],
+    ) -> Vec<usize> {
         let policy = self.plan.policy;
         let signal_for_group = match self.leader_end.filter(|_| ending.scope == EndScope::Workers) {
             Some(end) => end.signal_for_group(self.plan.shared.last_signal(), policy),
             None => policy.term_signal,
         };
-        let spares_workers = policy.signal_main && self.leader_end.is_none();
         let (group, members) = (self.job_group(), self.tree.members());
-        // A process that holds back a HUP has had its group's signal, and needs another one.
-        let is_in_group = |index: usize| {
-            members[index].process.group == group && self.ledger.get(index) != Signalled::Yes
+        let goes_with_group = |index: usize| {
+            members[index].process.group == group && !self.ledger.has_missed_signal(index)
         };
-        let indices: Vec<_> = indices.iter().map(|index| (*index, is_in_group(*index))).collect();
+        let indices: Vec<_> = indices.iter().map(|it| (*it, goes_with_group(*it))).collect();
         let as_whole =
-            !spares_workers && self.own_group().is_some() && indices.iter().any(|it| it.1);
+            !ending.spares_workers() && self.own_group().is_some() && indices.iter().any(|it| it.1);
         if as_whole {
             sys::send_signal(-group, signal_for_group);
-            self.group_signalled = Signalled::Yes;
+            self.ledger.note_group(Receipt::Got(Sent { signal: signal_for_group, at }));
         }
-        for (index, is_in_group) in indices {
+        let mut unreached = Vec::new();
+        for (index, goes_with_group) in indices {
             let member = &members[index];
-            if self.ledger.get(index) == Signalled::Yes {
-                self.signalled_after_hang_up.push(member.process.pid);
-            }
-            if !is_in_group {
-                member.send_signal(policy.term_signal);
-            } else if !as_whole {
-                member.send_signal(signal_for_group);
+            let signal = if goes_with_group { signal_for_group } else { policy.term_signal };
+            if goes_with_group && as_whole || member.try_send_signal(signal) {
+                self.ledger.note_signal(index, Sent { signal, at });
+            } else {
+                unreached.push(index);
             }
             if member.process.is_stopped {
                 member.send_signal(libc::SIGCONT);
             }
-            self.ledger.note_signal(index);
         }
-        if ending.scope == EndScope::Tree && !spares_workers {
-            self.ledger.raise_all(Signalled::Yes);
-        }
+        unreached
     }
 
     /// Sends KILL to the leader's own group and to the processes at `indices`, and reports that.

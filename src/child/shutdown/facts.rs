@@ -1,12 +1,14 @@
 //! Collects the facts that `rules` needs, from the shared state, the last scan and `/proc`.
 
 use super::Shutdown;
+use super::ledger::Scan;
 use super::positions::JobLayout;
-use super::rules::{Ending, Signalled};
+use super::rules::Ending;
 use crate::child::launch::JobGroup;
 use crate::child::process::{self, Process};
-use crate::child::sessions::{session_of, sessions_of_closed_terminals};
-use crate::child::shared_state::{EndScope, SentSignal, WorkSessions};
+use crate::child::sessions::session_of;
+use crate::child::shared_state::EndScope;
+use crate::child::work_sessions::{Evidence, WorkSessions};
 use crate::clock::BootTime;
 use nix::unistd::getpid;
 use std::collections::BTreeSet;
@@ -38,11 +40,11 @@ impl Shutdown {
         }
     }
 
-    pub(super) fn layout(&mut self, scope: EndScope, processes: &[Process]) -> JobLayout {
+    pub(super) fn layout(&self, scope: EndScope, processes: &[Process]) -> JobLayout {
         let parent = getpid().as_raw();
         // Sessions make a difference only while the job's daemons may live.
         let leaderless_sessions = if scope == EndScope::Workers {
-            self.leaderless_sessions(processes, parent)
+            self.leaderless_sessions(processes)
         } else {
             Vec::new()
         };
@@ -55,24 +57,29 @@ impl Shutdown {
         }
     }
 
-    /// The work sessions whose leaders have died.
-    fn leaderless_sessions(&mut self, processes: &[Process], parent: i32) -> Vec<i32> {
+    /// Tells [`WorkSessions`] what a scan shows of the job's orphans.
+    pub(super) fn update_work_sessions(&mut self, processes: &[Process]) {
+        let parent = getpid().as_raw();
         if self.plan.group == JobGroup::Shared {
-            self.work_sessions.extend(sessions_of_closed_terminals(processes, parent));
+            let ignores_hang_up = &|it: &Process| process::ignores(it.pid, libc::SIGHUP);
+            self.work_sessions.note(Evidence::OnTerminal { processes, parent, ignores_hang_up });
         }
-        // A signal that went straight to su has killed su's shell, unseen by the wrapper.
-        let is_killed_leader = |it: &&Process| {
-            it.parent == parent && it.pid == it.session && process::is_dying(it.pid)
-        };
-        self.work_sessions.extend(processes.iter().filter(is_killed_leader).map(|it| it.session));
+        // Only the leaders of sessions are worth another read of `/proc`.
+        let leaders = processes.iter().filter(|it| it.parent == parent && it.pid == it.session);
+        for &Process { pid, session, .. } in leaders.filter(|it| process::is_dying(it.pid)) {
+            self.work_sessions.note(Evidence::KilledOrphan { pid, session });
+        }
+    }
+
+    /// The work sessions whose leaders have died.
+    fn leaderless_sessions(&self, processes: &[Process]) -> Vec<i32> {
         // What the wrapper has noted for a signal that the job has survived is out of date.
         let shared = self.plan.shared;
         let is_current =
             self.leader_end.is_none_or(|end| end.may_follow_from(shared.last_signal()));
-        let noted =
-            if is_current { shared.work_sessions() } else { WorkSessions::Listed(Vec::new()) };
+        let noted = if is_current { shared.work_sessions() } else { WorkSessions::NONE };
         let is_noted =
-            |session: &i32| noted.contains(*session) || self.work_sessions.contains(session);
+            |session: &i32| noted.contains(*session) || self.work_sessions.contains(*session);
         // A launcher may exit without waiting for the session's leader, which it has just killed.
         let has_leader = |session: &i32| {
             processes.iter().any(|process| process.pid == *session && !process.is_dead)
@@ -83,47 +90,20 @@ impl Shutdown {
         sessions.into_iter().filter(|session| is_noted(session) && !has_leader(session)).collect()
     }
 
-    /// Adds what is known about signals that the processes have had from others.
-    pub(super) fn update_ledger(
-        &mut self,
-        scope: EndScope,
-        processes: &[Process],
-        layout: &JobLayout,
-    ) {
-        let Some(end) = self.leader_end.filter(|_| scope == EndScope::Workers) else {
-            return self.ledger.update(processes, self.leader, BootTime::NEVER, |_| Signalled::No);
-        };
-        let known = end.group_is_signalled(self.plan.shared.last_signal());
-        self.group_signalled = self.group_signalled.max(known);
-        let group = self.job_group();
-        let sent_at = if known == Signalled::Yes {
-            self.plan.shared.last_signal_at()
-        } else {
-            BootTime::NEVER
-        };
-        self.ledger.update(processes, self.leader, sent_at, |process| {
-            if process.group == group {
-                self.group_signalled
-            } else if process.session != layout.session && process.group != process.session {
-                // sudo gives its command a process group of its own, to forward signals to it.
-                Signalled::Perhaps
-            } else {
-                Signalled::No
-            }
+    /// Tells the ledger of a scan, and of the signal that has ended the leader.
+    pub(super) fn update_ledger(&mut self, scope: EndScope, processes: &[Process], session: i32) {
+        let shared = self.plan.shared;
+        let end = self.leader_end.filter(|_| scope == EndScope::Workers);
+        if let Some(end) = end {
+            self.ledger
+                .note_group(end.receipt_of_group(shared.last_signal(), shared.last_signal_at()));
+        }
+        self.ledger.update(&Scan {
+            processes,
+            group: self.job_group(),
+            signalled_session: end.map(|_| session),
+            cannot_act_on: &|it, signal| process::cannot_act_on(it.pid, signal),
         });
-    }
-
-    /// Whether `process` keeps the HUP that has ended the job blocked, as su does, and has had no
-    /// other signal yet. KILL for su would leave its whole session running.
-    pub(super) fn holds_back_hang_up(&self, scope: EndScope, process: &Process) -> bool {
-        use SentSignal::{ToGroup, ToLeader};
-        scope == EndScope::Workers
-            && matches!(
-                self.plan.shared.last_signal(),
-                Some(ToGroup(libc::SIGHUP) | ToLeader(libc::SIGHUP))
-            )
-            && !self.signalled_after_hang_up.contains(&process.pid)
-            && process::holds_back(process.pid, libc::SIGHUP)
     }
 
     /// The leader's process group, whether the job shares it with the wrapper or not.

@@ -1,124 +1,320 @@
-//! Remembers from one scan to the next which processes have had the termination signal. No input
-//! or output.
+//! Knows which processes have had a signal that asks them to end. No input or output.
+//!
+//! | the process | has had the signal |
+//! |---|---|
+//! | was sent one, alone or with its process group | yes |
+//! | was sent another one than `--signal`, and cannot act on it | perhaps, from a trap; it still gets `--signal` |
+//! | was forked after the signal of its parent, or of the whole job | yes, because it is a part of a clean-up |
+//! | had an ancestor that has exited after the signal, or runs behind sudo | perhaps |
+//! | is any other, even one that an earlier scan has missed | no |
 
 use super::rules::Signalled;
 use crate::child::process::Process;
 use crate::clock::BootTime;
 use std::collections::{HashMap, HashSet};
 
-#[derive(Default)]
+/// A signal, and when it was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sent {
+    pub(super) signal: i32,
+    pub(super) at: BootTime,
+}
+
+/// What a process, or a process group, has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Receipt {
+    Nothing,
+    /// Somebody else may have sent a signal.
+    Unknown,
+    Got(Sent),
+    /// At the last scan, the process could not act on this signal.
+    Missed(Sent),
+    /// The process needs no signal, because a clean-up has started it.
+    CleanUp,
+}
+
+impl Receipt {
+    /// Combines two things that are known about one process.
+    const fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Nothing, _) | (Self::Unknown | Self::Missed(_), Self::Got(_)) => other,
+            _ => self,
+        }
+    }
+
+    const fn signalled(self) -> Signalled {
+        match self {
+            Self::Nothing => Signalled::No,
+            Self::Unknown | Self::Missed(_) => Signalled::Perhaps,
+            Self::Got(_) | Self::CleanUp => Signalled::Yes,
+        }
+    }
+}
+
+/// What a scan has found.
+pub(super) struct Scan<'a> {
+    /// Parents come before their children.
+    pub(super) processes: &'a [Process],
+    /// The leader's process group.
+    pub(super) group: i32,
+    /// The job's session, if a signal that went to it may have been forwarded to other sessions.
+    pub(super) signalled_session: Option<i32>,
+    pub(super) cannot_act_on: &'a dyn Fn(&Process, i32) -> bool,
+}
+
 pub(super) struct SignalLedger {
+    leader: i32,
+    /// The value of `--signal`.
+    term_signal: i32,
     /// The processes of the last scan, in its order.
-    entries: Vec<(Process, Signalled)>,
-    /// What is assumed of an orphan that no earlier scan has seen.
-    new_orphans: Signalled,
+    entries: Vec<(Process, Receipt)>,
+    /// What the leader's process group has received as a whole.
+    group: Receipt,
+    /// What is assumed of a process that earlier scans have missed.
+    unseen: Receipt,
+    /// Since when every known process of the job has had the signal.
+    whole_job_at: BootTime,
 }
 
 impl SignalLedger {
-    /// Replaces the entries by those of a new scan, in which parents come before their children.
-    /// `at_least` tells what is known about a process from a signal that others sent at `sent_at`.
-    ///
-    /// A child that was forked after its parent's signal counts as the parent does, because it is a
-    /// part of the clean-up. The children of `leader` do not, because of `--signal-main`.
-    pub(super) fn update(
-        &mut self,
-        processes: &[Process],
-        leader: i32,
-        sent_at: BootTime,
-        at_least: impl Fn(&Process) -> Signalled,
-    ) {
+    pub(super) const fn new(leader: i32, term_signal: i32) -> Self {
+        Self {
+            leader,
+            term_signal,
+            entries: Vec::new(),
+            group: Receipt::Nothing,
+            unseen: Receipt::Nothing,
+            whole_job_at: BootTime::NEVER,
+        }
+    }
+
+    /// Replaces the entries by those of a new scan.
+    pub(super) fn update(&mut self, scan: &Scan<'_>) {
         let id = |process: &Process| (process.pid, process.start_ticks);
         let old: HashMap<_, _> =
-            self.entries.iter().map(|(old, state)| (id(old), *state)).collect();
-        // For each process, its state without and with `at_least`.
-        let mut states = HashMap::new();
+            self.entries.iter().map(|(old, receipt)| (id(old), *receipt)).collect();
+        let mut parents = HashMap::new();
         let entry = |process: &Process| {
-            let parent = states.get(&process.parent).filter(|_| process.parent != leader);
-            let inherited = parent
-                .map(|(without, with)| if process.is_newer_than(sent_at) { with } else { without });
-            let remembered = *old.get(&id(process)).or(inherited).unwrap_or(&self.new_orphans);
-            let state = remembered.max(at_least(process));
-            states.insert(process.pid, (remembered, state));
-            (*process, state)
+            // The leader's children inherit nothing, because of `--signal-main`.
+            let parent =
+                parents.get(&process.parent).copied().filter(|_| process.parent != self.leader);
+            let own =
+                old.get(&id(process)).copied().unwrap_or_else(|| self.of_newcomer(process, parent));
+            let receipt =
+                self.check_effect(own.and(self.of_group(process, scan)), process, parent, scan);
+            // A doubt about the parent's group says nothing about a child in another group.
+            parents.insert(process.pid, if receipt == Receipt::Unknown { own } else { receipt });
+            (*process, receipt)
         };
-        self.entries = processes.iter().map(entry).collect();
+        self.entries = scan.processes.iter().map(entry).collect();
     }
 
-    /// The state of the process at `index` in the last scan.
+    const fn of_newcomer(&self, process: &Process, parent: Option<Receipt>) -> Receipt {
+        match parent {
+            Some(Receipt::Got(sent)) if process.is_newer_than(sent.at) => Receipt::CleanUp,
+            None if process.is_newer_than(self.whole_job_at) => Receipt::CleanUp,
+            None | Some(Receipt::Got(_) | Receipt::Missed(_)) => self.unseen,
+            Some(inherited) => inherited,
+        }
+    }
+
+    fn of_group(&self, process: &Process, scan: &Scan<'_>) -> Receipt {
+        let is_elsewhere = scan.signalled_session.is_some_and(|it| it != process.session);
+        if process.group == scan.group {
+            self.group
+        } else if is_elsewhere && process.group != process.session {
+            // sudo gives its command a process group of its own, to forward signals to it.
+            Receipt::Unknown
+        } else {
+            Receipt::Nothing
+        }
+    }
+
+    /// Decides whether a signal was missed. Each scan does so anew, because a process may only have
+    /// been slow to read it. A process that has missed it goes on with its work, so its new
+    /// children have missed it too.
+    fn check_effect(
+        &self,
+        receipt: Receipt,
+        process: &Process,
+        parent: Option<Receipt>,
+        scan: &Scan<'_>,
+    ) -> Receipt {
+        let (Receipt::Got(sent) | Receipt::Missed(sent)) = receipt else { return receipt };
+        let is_new_work = parent == Some(Receipt::Missed(sent)) && process.is_newer_than(sent.at);
+        let is_missed = sent.signal != self.term_signal
+            && (is_new_work || (scan.cannot_act_on)(process, sent.signal));
+        if is_missed { Receipt::Missed(sent) } else { Receipt::Got(sent) }
+    }
+
+    /// Whether the process at `index` in the last scan has had the signal.
     pub(super) fn get(&self, index: usize) -> Signalled {
-        self.entries[index].1
+        self.entries[index].1.signalled()
     }
 
-    pub(super) fn note_signal(&mut self, index: usize) {
-        self.entries[index].1 = Signalled::Yes;
+    /// Whether the process at `index` needs `--signal`, because another signal had no effect.
+    pub(super) fn has_missed_signal(&self, index: usize) -> bool {
+        matches!(self.entries[index].1, Receipt::Missed(_))
     }
 
-    /// Raises the state of all processes to `state`, including those that no scan has seen yet.
-    pub(super) fn raise_all(&mut self, state: Signalled) {
-        self.new_orphans = self.new_orphans.max(state);
-        for (_, known) in &mut self.entries {
-            *known = state.max(*known);
-        }
+    pub(super) fn has_signal(&self, pid: i32) -> bool {
+        self.entries
+            .iter()
+            .any(|(it, receipt)| it.pid == pid && receipt.signalled() == Signalled::Yes)
     }
 
-    /// Notes that the process `pid` has exited, and was not killed. If it has had the signal, it
-    /// may have forwarded the signal first.
-    pub(super) fn note_exit(&mut self, pid: i32) {
-        if !self.has_signal(pid) {
-            return;
-        }
-        self.new_orphans = self.new_orphans.max(Signalled::Perhaps);
-        let mut family = HashSet::from([pid]);
-        for (process, state) in &mut self.entries {
-            if family.contains(&process.parent) {
-                family.insert(process.pid);
-                *state = Signalled::Perhaps.max(*state);
+    pub(super) fn has_unsignalled_child(&self, pid: i32) -> bool {
+        self.entries.iter().any(|(it, receipt)| it.parent == pid && *receipt == Receipt::Nothing)
+    }
+
+    pub(super) fn note_signal(&mut self, index: usize, sent: Sent) {
+        self.entries[index].1 = Receipt::Got(sent);
+    }
+
+    /// Notes what the leader's process group has received. It counts from the next scan on.
+    pub(super) const fn note_group(&mut self, receipt: Receipt) {
+        self.group = receipt.and(self.group);
+    }
+
+    /// Notes that the whole job has had `--signal`, from us or from nested runs, except for the
+    /// processes at the indices `unreached`.
+    pub(super) fn note_whole_job(&mut self, at: BootTime, unreached: &[usize]) {
+        self.whole_job_at = self.whole_job_at.min(at);
+        for (index, (_, receipt)) in self.entries.iter_mut().enumerate() {
+            if !unreached.contains(&index) {
+                *receipt = receipt.and(Receipt::Got(Sent { signal: self.term_signal, at }));
             }
         }
     }
 
-    pub(super) fn has_signal(&self, pid: i32) -> bool {
-        self.entries.iter().any(|(known, state)| known.pid == pid && *state == Signalled::Yes)
-    }
-
-    pub(super) fn has_unsignalled_child(&self, pid: i32) -> bool {
-        self.entries.iter().any(|(child, state)| child.parent == pid && *state == Signalled::No)
+    /// Notes that the process `pid` has exited, and was not killed. If it has had the signal, it
+    /// may have forwarded it to its descendants first. The leader may have sent it to any process.
+    pub(super) fn note_exit(&mut self, pid: i32) {
+        if pid != self.leader && !self.has_signal(pid) {
+            return;
+        }
+        self.unseen = Receipt::Unknown;
+        let mut family = HashSet::from([pid]);
+        for (process, receipt) in &mut self.entries {
+            if pid == self.leader || family.contains(&process.parent) {
+                family.insert(process.pid);
+                *receipt = receipt.and(Receipt::Unknown);
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::Signalled::{No, Perhaps, Yes};
-    use super::{BootTime, Process, SignalLedger, Signalled};
+    use super::{BootTime, Process, Receipt, Scan, Sent, SignalLedger, Signalled};
+    use libc::{SIGINT, SIGTERM};
 
+    /// The leader's pid, and its process group.
     const LEADER: i32 = 10;
 
-    /// Scans processes, given as pid and parent. Those in `known` have had the signal.
-    fn scan(ledger: &mut SignalLedger, family: &[(i32, i32)], known: &[i32]) -> Vec<Signalled> {
-        let process = |&(pid, parent): &(i32, i32)| Process::for_test("sh", pid, parent, 1, 1);
-        let processes: Vec<_> = family.iter().map(process).collect();
-        ledger.update(&processes, LEADER, BootTime::NEVER, |it| {
-            if known.contains(&it.pid) { Yes } else { No }
+    /// The time of each signal, and clock ticks before and after it.
+    const AT: BootTime = BootTime::from_nanos(1_000_000_000);
+    const OLD: u64 = 99;
+    const NEW: u64 = 101;
+
+    const INT: Sent = Sent { signal: SIGINT, at: AT };
+    const TERM: Sent = Sent { signal: SIGTERM, at: AT };
+
+    /// The columns are: name, pid, parent, group, start, and the expected answer. The processes
+    /// called "deaf" ignore every signal.
+    #[track_caller]
+    fn assert_scan(ledger: &mut SignalLedger, table: &[(&str, i32, i32, i32, u64, Signalled)]) {
+        let process = |&(name, pid, parent, group, start_ticks, _)| Process {
+            start_ticks,
+            ..Process::for_test(name, pid, parent, group, 1)
+        };
+        ledger.update(&Scan {
+            processes: &table.iter().map(process).collect::<Vec<_>>(),
+            group: LEADER,
+            signalled_session: Some(1),
+            cannot_act_on: &|it, _| it.name.as_bytes() == b"deaf",
         });
-        (0..family.len()).map(|index| ledger.get(index)).collect()
+        for (index, row) in table.iter().enumerate() {
+            assert_eq!(ledger.get(index), row.5, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_signal_counts_only_for_a_process_that_can_act_on_it() {
+        let mut ledger = SignalLedger::new(LEADER, SIGTERM);
+        ledger.note_group(Receipt::Got(INT));
+        assert_scan(
+            &mut ledger,
+            &[
+                ("deaf", 20, 2, LEADER, OLD, Perhaps),
+                ("handler", 21, 20, LEADER, OLD, Yes),
+                ("next step", 22, 20, LEADER, NEW, Perhaps),
+                ("deaf", 23, 21, LEADER, NEW, Yes),
+                ("timeout", 24, 21, 24, OLD, No),
+                ("deaf", 30, 2, LEADER, OLD, Perhaps),
+            ],
+        );
+        ledger.note_signal(0, TERM);
+        assert_scan(
+            &mut ledger,
+            &[("deaf", 20, 2, LEADER, OLD, Yes), ("deaf", 30, 2, LEADER, OLD, Perhaps)],
+        );
+        ledger.note_group(Receipt::Got(TERM));
+        assert_scan(&mut ledger, &[("deaf", 30, 2, LEADER, OLD, Yes)]);
     }
 
     #[test]
     fn only_what_is_started_after_the_signal_is_a_clean_up() {
-        let mut ledger = SignalLedger::default();
-        assert_eq!(scan(&mut ledger, &[(10, 2), (20, 2), (21, 20)], &[10, 20]), [Yes, Yes, No]);
-        let later = [(10, 2), (20, 2), (11, 10), (21, 20), (22, 20), (23, 22), (30, 2)];
-        assert_eq!(scan(&mut ledger, &later, &[]), [Yes, Yes, No, No, Yes, Yes, No]);
+        let mut ledger = SignalLedger::new(LEADER, SIGTERM);
+        assert_scan(
+            &mut ledger,
+            &[("known", 20, 2, 20, OLD, No), ("no pidfd", 21, 20, 20, OLD, No)],
+        );
+        ledger.note_group(Receipt::Got(TERM));
+        ledger.note_whole_job(AT, &[1]);
+        assert_scan(
+            &mut ledger,
+            &[
+                ("known", 20, 2, 20, OLD, Yes),
+                ("no pidfd", 21, 20, 20, OLD, No),
+                ("missed", 22, 20, 20, OLD, No),
+                ("clean-up", 23, 20, 20, NEW, Yes),
+                ("its child", 24, 23, 20, NEW, Yes),
+                ("missed", 30, 2, 30, OLD, No),
+                ("its child", 31, 30, 30, NEW, No),
+                ("missed", 40, 2, LEADER, OLD, Yes),
+                ("clean-up", 50, 2, 50, NEW, Yes),
+            ],
+        );
+    }
+
+    #[test]
+    fn a_signal_for_the_leader_alone_does_not_count_for_its_children() {
+        let mut ledger = SignalLedger::new(LEADER, SIGTERM);
+        assert_scan(&mut ledger, &[("main", LEADER, 2, LEADER, OLD, No)]);
+        ledger.note_signal(0, TERM);
+        assert_scan(
+            &mut ledger,
+            &[("main", LEADER, 2, LEADER, OLD, Yes), ("worker", 11, LEADER, LEADER, NEW, No)],
+        );
     }
 
     #[test]
     fn a_signalled_process_that_exits_may_have_forwarded_the_signal() {
-        let mut ledger = SignalLedger::default();
-        scan(&mut ledger, &[(20, 2), (30, 2), (21, 20), (31, 30), (22, 21)], &[20]);
+        let mut ledger = SignalLedger::new(LEADER, SIGTERM);
+        let row = |pid, parent, expected| ("sh", pid, parent, 1, OLD, expected);
+        let family = [(20, 2), (30, 2), (21, 20), (31, 30), (22, 21)];
+        assert_scan(&mut ledger, &family.map(|(pid, parent)| row(pid, parent, No)));
+        ledger.note_signal(0, TERM);
         ledger.note_exit(30);
         assert!(ledger.has_unsignalled_child(20) && ledger.has_unsignalled_child(30));
         ledger.note_exit(20);
-        let later = [(21, 2), (31, 2), (40, 2), (22, 21)];
-        assert_eq!(scan(&mut ledger, &later, &[]), [Perhaps, No, Perhaps, Perhaps]);
+        assert_scan(
+            &mut ledger,
+            &[row(21, 2, Perhaps), row(31, 2, No), row(40, 2, Perhaps), row(22, 21, Perhaps)],
+        );
+        ledger.note_exit(LEADER);
+        assert_scan(&mut ledger, &[row(31, 2, Perhaps)]);
     }
 }

@@ -1,7 +1,7 @@
 //! What the end of the leader, the job's first process, means for the rest of its process group.
 //! No input or output.
 
-use super::rules::Signalled;
+use super::ledger::{Receipt, Sent};
 use crate::child::end::JobStatus;
 use crate::child::launch::TerminationPolicy;
 use crate::child::shared_state::SentSignal;
@@ -33,18 +33,20 @@ impl LeaderEnd {
         self.was_asked || !self.ends_the_job() || self.status == JobStatus::Killed(signal)
     }
 
-    /// Whether the rest of the group has had a termination signal.
-    pub(super) fn group_is_signalled(self, last: Option<SentSignal>) -> Signalled {
+    /// What the rest of the group has received, if the `last` signal was sent `at` that time.
+    pub(super) fn receipt_of_group(self, last: Option<SentSignal>, at: BootTime) -> Receipt {
         match (self.status, last) {
-            (_, Some(SentSignal::ToGroup(_))) if self.may_follow_from(last) => Signalled::Yes,
-            (JobStatus::Exited(_), _) => Signalled::Perhaps,
+            (_, Some(SentSignal::ToGroup(signal))) if self.may_follow_from(last) => {
+                Receipt::Got(Sent { signal, at })
+            }
+            (JobStatus::Exited(_), _) => Receipt::Unknown,
             // The signal has not come through the wrapper, so it may have gone to the whole group.
             (JobStatus::Killed(signal), _)
                 if is_termination_signal(signal) && last != Some(SentSignal::ToLeader(signal)) =>
             {
-                Signalled::Perhaps
+                Receipt::Unknown
             }
-            (JobStatus::Killed(_), _) => Signalled::No,
+            (JobStatus::Killed(_), _) => Receipt::Nothing,
         }
     }
 
@@ -69,27 +71,29 @@ impl LeaderEnd {
 #[cfg(test)]
 mod tests {
     use super::JobStatus::{Exited, Killed};
+    use super::Receipt::{Got, Nothing, Unknown};
     use super::SentSignal::{ToGroup, ToLeader};
-    use super::Signalled::{No, Perhaps, Yes};
-    use super::{BootTime, LeaderEnd};
+    use super::{BootTime, LeaderEnd, Sent};
     use libc::{SIGHUP, SIGINT, SIGKILL, SIGPIPE, SIGSEGV, SIGTERM, SIGUSR1};
 
     #[test]
     fn the_leaders_end_tells_whether_its_group_must_end_and_has_had_the_signal() {
+        let at = BootTime::NEVER;
+        let got = |signal| Got(Sent { signal, at });
         for (status, was_asked, last, ends_the_job, signalled) in [
-            (Exited(1), true, Some(ToLeader(SIGTERM)), false, Perhaps),
-            (Exited(130), false, Some(ToGroup(SIGINT)), false, Yes),
-            (Killed(SIGPIPE), false, None, false, No),
-            (Killed(SIGINT), false, Some(ToGroup(SIGINT)), true, Yes),
-            (Killed(SIGTERM), true, Some(ToLeader(SIGTERM)), true, No),
-            (Killed(SIGUSR1), true, Some(ToLeader(SIGUSR1)), true, No),
-            (Killed(SIGSEGV), true, Some(ToGroup(SIGTERM)), true, Yes),
+            (Exited(1), true, Some(ToLeader(SIGTERM)), false, Unknown),
+            (Exited(130), false, Some(ToGroup(SIGINT)), false, got(SIGINT)),
+            (Killed(SIGPIPE), false, None, false, Nothing),
+            (Killed(SIGINT), false, Some(ToGroup(SIGINT)), true, got(SIGINT)),
+            (Killed(SIGTERM), true, Some(ToLeader(SIGTERM)), true, Nothing),
+            (Killed(SIGUSR1), true, Some(ToLeader(SIGUSR1)), true, Nothing),
+            (Killed(SIGSEGV), true, Some(ToGroup(SIGTERM)), true, got(SIGTERM)),
             // The job had survived a HUP, and somebody else kills its leader.
-            (Killed(SIGTERM), false, Some(ToLeader(SIGHUP)), true, Perhaps),
-            (Killed(SIGKILL), false, Some(ToGroup(SIGHUP)), true, No),
+            (Killed(SIGTERM), false, Some(ToLeader(SIGHUP)), true, Unknown),
+            (Killed(SIGKILL), false, Some(ToGroup(SIGHUP)), true, Nothing),
         ] {
-            let end = LeaderEnd { at: BootTime::NEVER, status, was_asked };
-            let found = (end.ends_the_job(), end.group_is_signalled(last));
+            let end = LeaderEnd { at, status, was_asked };
+            let found = (end.ends_the_job(), end.receipt_of_group(last, at));
             assert_eq!(found, (ends_the_job, signalled), "{status:?} {was_asked} {last:?}");
         }
     }

@@ -2,7 +2,9 @@
 //!
 //! The job's parent does this: the guard, or the wrapper (`--no-guard`, or when the guard died).
 //! [`Shutdown::reap_and_send_due_signals`] works from the shared state and the clock, and never
-//! waits. Begin with `rules`, for which the other files only collect the facts.
+//! waits. Begin with `rules`, which decides from the answers of the files below it. This file,
+//! `facts` and `apply` pass on what they see and send to `ledger` and [`WorkSessions`], which alone
+//! say what follows from it.
 //!
 //! | file | answers |
 //! |---|---|
@@ -31,13 +33,12 @@ use super::sessions::session_of;
 use super::shared_state::EndScope;
 use super::sys;
 use super::tree::{NonJobChildren, ProcessTree};
+use super::work_sessions::{Evidence, WorkSessions};
 use crate::clock::BootTime;
 use ledger::SignalLedger;
 use leftovers::LeaderEnd;
 use nix::unistd::getpid;
 use pace::ScanPace;
-use rules::Signalled;
-use std::collections::BTreeSet;
 use std::time::Duration;
 use triggers::Triggers;
 
@@ -63,12 +64,8 @@ pub(super) struct Shutdown {
     /// The job's processes, as the last scan has found them.
     tree: ProcessTree,
     ledger: SignalLedger,
-    /// Whether the leader's process group as a whole has had the termination signal.
-    group_signalled: Signalled,
     /// The work sessions that were noted here, in addition to those of the wrapper.
-    work_sessions: BTreeSet<i32>,
-    /// The processes that have had the termination signal because they held back a HUP.
-    signalled_after_hang_up: Vec<i32>,
+    work_sessions: WorkSessions,
     sent_kill: Option<SentKill>,
     pace: ScanPace,
 }
@@ -83,10 +80,8 @@ impl Shutdown {
             ended_scope: None,
             triggers: Triggers::new(plan),
             tree: ProcessTree::default(),
-            ledger: SignalLedger::default(),
-            group_signalled: Signalled::No,
-            work_sessions: BTreeSet::new(),
-            signalled_after_hang_up: Vec::new(),
+            ledger: SignalLedger::new(leader, plan.policy.term_signal),
+            work_sessions: WorkSessions::NONE,
             sent_kill: None,
             pace: ScanPace::new(),
         }
@@ -113,7 +108,8 @@ impl Shutdown {
     /// the job.
     pub(super) fn handle_guard_death(&mut self) {
         self.triggers.note_guard_death();
-        self.ledger.raise_all(Signalled::Yes);
+        // There is no time for a clean-up, so no process is owed a signal, however old it is.
+        self.ledger.note_whole_job(BootTime::from_nanos(0), &[]);
     }
 
     /// Whether all processes that must end have ended. Checks only the leader;
@@ -153,7 +149,7 @@ impl Shutdown {
         let deadline = self.triggers.deadline();
         let limit = if kill_reason.is_some() { BootTime::NEVER } else { deadline };
         if self.pace.is_scan_due(now, deadline) && self.scan(now, limit) {
-            self.apply_rules_and_wait(send_report);
+            self.handle_new_scan(send_report);
         }
         if self.all_ended() {
             return BootTime::NEVER;
@@ -165,14 +161,11 @@ impl Shutdown {
     /// can act on it. If the scan lasts until KILL is due, only the known processes get them.
     fn terminate_whole_job(&mut self, now: BootTime, send_report: &mut dyn FnMut(Report)) {
         // Every process gets this signal, even if it has survived one from a plain `stop`.
-        self.ledger = SignalLedger::default();
+        self.ledger = SignalLedger::new(self.leader, self.plan.policy.term_signal);
         if !self.scan(now, self.triggers.deadline()) && self.tree.members().is_empty() {
             self.tree = ProcessTree::of_child(self.leader);
         }
         self.apply_rules(send_report);
-        if !self.plan.policy.signal_main {
-            self.ledger.raise_all(Signalled::Yes);
-        }
         let group = self.own_group();
         if let Some(group) = group {
             sys::send_signal(-group, libc::SIGCONT);
@@ -215,14 +208,12 @@ impl Shutdown {
         }
     }
 
-    fn note_end_of_orphan(&mut self, orphan: &Process, status: JobStatus) {
+    fn note_end_of_orphan(&mut self, &Process { pid, session, .. }: &Process, status: JobStatus) {
         match status {
-            JobStatus::Exited(_) => self.ledger.note_exit(orphan.pid),
-            // As for a leader that is still dying: see `leaderless_sessions`.
-            JobStatus::Killed(_) if orphan.pid == orphan.session => {
-                self.work_sessions.insert(orphan.session);
+            JobStatus::Exited(_) => self.ledger.note_exit(pid),
+            JobStatus::Killed(_) => {
+                self.work_sessions.note(Evidence::KilledOrphan { pid, session })
             }
-            JobStatus::Killed(_) => {}
         }
     }
 
@@ -251,7 +242,7 @@ impl Shutdown {
             shared.require_end(EndScope::Workers);
         }
         if matches!(status, JobStatus::Exited(_)) {
-            self.ledger.raise_all(Signalled::Perhaps);
+            self.ledger.note_exit(self.leader);
         }
         self.pace.scan_at(end.at);
         send_report(Report::Ended(status));
@@ -265,9 +256,8 @@ impl Shutdown {
             if matches!(status, JobStatus::Killed(_))
                 && shared.last_signal().is_some()
                 && BootTime::now() < shared.last_signal_at() + TYPICAL_EXIT_TIME
-                && session_of(pid) == pid
             {
-                self.work_sessions.insert(pid);
+                self.work_sessions.note(Evidence::KilledOrphan { pid, session: session_of(pid) });
             }
         });
     }

@@ -16,6 +16,13 @@ pub(super) struct Ending {
     pub(super) kill_guards_at: BootTime,
 }
 
+impl Ending {
+    /// Whether only the leader gets the signal for now.
+    pub(super) const fn spares_workers(self) -> bool {
+        self.signal_main && self.leader_ended_at.is_none()
+    }
+}
+
 /// Where a process stands in the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
@@ -95,7 +102,7 @@ pub(super) fn due_signals(
     };
     let signal_at = match ending.leader_ended_at {
         _ if signalled == Signalled::Yes || is_left_to_nested_run => BootTime::NEVER,
-        None if is_whole_job && (role == Role::Leader || !ending.signal_main) => AT_ONCE,
+        None if is_whole_job && (role == Role::Leader || !ending.spares_workers()) => AT_ONCE,
         None => BootTime::NEVER,
         Some(_) if signalled == Signalled::No && (is_exposed || is_whole_job) => AT_ONCE,
         Some(ended_at) => ended_at + ending.kill_at.saturating_duration_since(ended_at) / 2,

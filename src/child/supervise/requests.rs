@@ -11,6 +11,7 @@ use crate::child::shared_state::{EndScope, StartBlocker};
 use crate::child::signals::Signals;
 use crate::child::sys;
 use crate::child::terminal::Terminal;
+use crate::child::work_sessions::WorkSessions;
 use crate::clock::BootTime;
 
 impl TerminationRequest {
@@ -52,7 +53,7 @@ impl Job {
         if !is_ending {
             // The job has survived any earlier signal, so a session of that time may have become a
             // daemon since.
-            shared.set_work_sessions(&[]);
+            shared.set_work_sessions(&WorkSessions::NONE);
         }
         note_work_sessions(
             shared,
