@@ -2,6 +2,7 @@
 //! calls, so `redlock-run check` tries each of them too.
 
 use super::message;
+use super::process::identify_proc;
 use super::shared_state::SharedState;
 use super::sys::{self, BootTimeTimer};
 use crate::threads::spawn_with_signals_blocked;
@@ -10,7 +11,7 @@ use nix::sys::prctl;
 use nix::sys::signal::SigSet;
 use nix::sys::signalfd::SignalFd;
 use nix::unistd::{ForkResult, fork};
-use std::{fs, io};
+use std::io;
 
 /// The error for a system call that failed while a job was being prepared or started.
 #[derive(Debug, thiserror::Error)]
@@ -30,10 +31,10 @@ pub(super) fn to_start_error<E: Into<io::Error>>(what: &'static str) -> impl Fn(
     move |error| StartError { what, reason: error.into(), hint: None }
 }
 
-pub(super) fn require_proc() -> Result<(), StartError> {
+pub(super) fn require_proc(own_pid: u32) -> Result<(), StartError> {
     let hint = Some("redlock-run finds the command's processes there: mount -t proc proc /proc");
-    let found = fs::metadata("/proc/self/stat")
-        .map_err(to_start_error("cannot read /proc, which must be mounted"));
+    let found =
+        identify_proc(own_pid).map_err(to_start_error("cannot read /proc, which must be mounted"));
     found.map(drop).map_err(|error| StartError { hint, ..error })
 }
 
@@ -50,7 +51,7 @@ pub(super) fn become_subreaper() -> Result<(), StartError> {
 
 /// Makes the system calls with which a run prepares its job, and returns the first that fails.
 pub fn check_host_support() -> Result<(), StartError> {
-    require_proc()?;
+    require_proc(std::process::id())?;
     become_subreaper()?;
     let _ = prctl::set_child_subreaper(false);
     SignalFd::new(&SigSet::empty()).map_err(to_start_error("cannot receive signals"))?;

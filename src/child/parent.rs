@@ -4,7 +4,6 @@
 use super::end::NamedProcess;
 use super::guard::Guard;
 use super::message::{ChannelToParent, GuardOrder};
-use super::process::Process;
 use super::shutdown::Shutdown;
 use super::sys;
 use super::tree::{NonJobChildren, ProcessTree};
@@ -48,9 +47,7 @@ impl JobParent {
     /// not reap the leader until the guard is dismissed. Without a guard, the leader must still be
     /// our child.
     pub(super) fn may_signal(&self, leader: i32) -> bool {
-        let is_our_child =
-            || Process::read(leader).is_some_and(|process| process.parent == getpid().as_raw());
-        leader > 1 && (matches!(self, Self::Guard(_)) || is_our_child())
+        leader > 1 && (matches!(self, Self::Guard(_)) || sys::is_unreaped_child(leader))
     }
 
     /// Continues a guard that was stopped, and reaps orphans that have become our children.

@@ -4,9 +4,11 @@
 
 use super::end::ProcessName;
 use crate::clock::BootTime;
+use nix::unistd::{Pid, getpgid, getpid, getsid};
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The delay before the environment of a process that is inside execve(2) is read again.
@@ -18,6 +20,28 @@ const MAX_ENVIRONMENT_READS: u32 = 20;
 /// The number of empty or truncated reads of a process's environment after which the search in it
 /// gives up. One read is not enough, because an exec in that process can cut a read short.
 const MAX_INCOMPLETE_ENVIRONMENT_READS: u32 = 8;
+
+/// Whether `/proc` belongs to our pid namespace. The guard inherits the answer.
+static IS_OUR_PROC: OnceLock<bool> = OnceLock::new();
+
+/// Finds out whether `/proc` belongs to our pid namespace. Fails if it does not show us at all.
+pub(super) fn identify_proc(own_pid: u32) -> io::Result<bool> {
+    let shown = fs::read_link("/proc/self")?;
+    Ok(*IS_OUR_PROC.get_or_init(|| shown.as_os_str() == own_pid.to_string().as_str()))
+}
+
+/// The `/proc` of another pid namespace shows other processes under our pids, so it counts as empty.
+pub fn is_proc_foreign() -> bool {
+    IS_OUR_PROC.get().copied().or_else(|| identify_proc(std::process::id()).ok()) == Some(false)
+}
+
+fn path_in_proc(pid: i32, file: &str) -> Option<String> {
+    (!is_proc_foreign()).then(|| format!("/proc/{pid}/{file}"))
+}
+
+fn read_in_proc(pid: i32, file: &str) -> Option<Vec<u8>> {
+    fs::read(path_in_proc(pid, file)?).ok()
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
@@ -43,8 +67,26 @@ impl Process {
         // One read(2) returns the whole file: three system calls per process, where fs::read needs
         // five.
         let mut stat = [0; 1024];
-        let length = File::open(format!("/proc/{pid}/stat")).ok()?.read(&mut stat).ok()?;
+        let length = File::open(path_in_proc(pid, "stat")?).ok()?.read(&mut stat).ok()?;
         parse_stat(pid, &stat[..length])
+    }
+
+    /// What system calls tell about a living child of ours that `/proc` does not show. It has no
+    /// name, and counts as older than any signal.
+    pub(super) fn hidden_child(pid: i32) -> Self {
+        let child = Some(Pid::from_raw(pid));
+        Self {
+            pid,
+            parent: getpid().as_raw(),
+            group: getpgid(child).map_or(0, Pid::as_raw),
+            session: getsid(child).map_or(0, Pid::as_raw),
+            name: ProcessName::new(b""),
+            is_dead: false,
+            has_succeeded: false,
+            is_stopped: false,
+            start_ticks: 0,
+            is_executing: false,
+        }
     }
 
     pub(super) fn is_stopped(pid: i32) -> bool {
@@ -91,7 +133,7 @@ pub(super) fn list_processes_before_deadline(limit: BootTime) -> Option<Vec<Proc
 }
 
 pub(super) fn pids() -> impl Iterator<Item = i32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten();
+    let entries = fs::read_dir("/proc").into_iter().filter(|_| !is_proc_foreign()).flatten();
     entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
 }
 
@@ -105,7 +147,7 @@ pub fn nearest_ancestor_among(pids: &[u32], word: &[u8]) -> Option<u32> {
         u32::try_from(Process::read(pid.cast_signed())?.parent).ok().filter(|pid| *pid > 0)
     };
     let has_word = |pid: &u32| {
-        let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let words = read_in_proc(pid.cast_signed(), "cmdline").unwrap_or_default();
         words.windows(word.len()).any(|part| part == word)
     };
     std::iter::successors(parent(&std::process::id()), parent)
@@ -150,7 +192,7 @@ fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
 pub(super) fn has_environment_entry(pid: i32, entry: &[u8]) -> bool {
     let mut incomplete = 0;
     for _ in 0..MAX_ENVIRONMENT_READS {
-        let Ok(environment) = fs::read(format!("/proc/{pid}/environ")) else { return false };
+        let Some(environment) = read_in_proc(pid, "environ") else { return false };
         if environment.split(|byte| *byte == 0).any(|found| found == entry) {
             return true;
         }
@@ -199,7 +241,7 @@ pub(super) fn cannot_act_on(pid: i32, signal: i32) -> bool {
 
 /// Reads sets of signals from `/proc/PID/status`. They are empty if there is no such process.
 fn signal_masks<const N: usize>(pid: i32, fields: [&str; N]) -> [u64; N] {
-    let status = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    let status = read_in_proc(pid, "status").unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
     fields.map(|field| {
         let mask = status.lines().find_map(|line| line.strip_prefix(field));

@@ -27,6 +27,7 @@ pub struct PreparedJob {
     /// The pids of the children that this process already had before it prepared the job. They do
     /// not belong to the job.
     inherited_pids: Vec<i32>,
+    own_pid: u32,
 }
 
 impl PreparedJob {
@@ -38,7 +39,8 @@ impl PreparedJob {
         policy: TerminationPolicy,
         release_lock: Option<ReleaseLockCallback>,
     ) -> Result<Self, StartError> {
-        require_proc()?;
+        let own_pid = std::process::id();
+        require_proc(own_pid)?;
         if inherited::was_ignored_at_startup(libc::SIGCHLD) {
             sys::set_ignored(libc::SIGCHLD, false);
         }
@@ -53,6 +55,7 @@ impl PreparedJob {
             guard: guard.map_err(to_start_error("cannot fork the guard"))?,
             terminal,
             inherited_pids,
+            own_pid,
         })
     }
 
@@ -77,7 +80,7 @@ impl PreparedJob {
     ) -> Result<Job, StartError> {
         let alarm = BootTimeTimer::new().map_err(to_start_error("cannot create a timer"))?;
         let plan = self.plan;
-        let gets_others_orphans = !self.inherited_pids.is_empty() || getpid().as_raw() == 1;
+        let gets_others_orphans = !self.inherited_pids.is_empty() || self.own_pid == 1;
         let marker = additions.first().filter(|_| gets_others_orphans).cloned();
         let other_children =
             NonJobChildren { inherited_pids: std::mem::take(&mut self.inherited_pids), marker };

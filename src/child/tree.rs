@@ -7,6 +7,10 @@
 //! A pid may be reused right after the scan. So we open a pidfd and then read the process again.
 //! The process belongs to the job if its parent is the job's parent, or a live process of the job
 //! for which we hold a pidfd.
+//!
+//! `/proc` can hide processes. But the job's parent can signal the leader and the leader's own
+//! process group without it, so its tree has a stand-in for each of them that is hidden. The pid of
+//! the group's stand-in is negative, as in kill(2).
 
 use super::end::{JobStatus, NamedProcess};
 use super::process::{self, Process};
@@ -39,7 +43,7 @@ impl TreeMember {
     pub(super) fn try_send_signal(&self, signal: i32) -> bool {
         match &self.pidfd {
             Some(pidfd) => pidfd.send_signal(signal),
-            None if sys::is_unreaped_child(self.process.pid) => {
+            None if sys::is_unreaped_child(self.process.pid.abs()) => {
                 sys::send_signal(self.process.pid, signal);
             }
             None => return false,
@@ -102,6 +106,7 @@ impl ProcessTree {
                 tree.add_member(*child, None);
             }
         }
+        tree.add_hidden_leader(leader);
         // Parents come before their children, so one pass finds every generation.
         let mut next = 0;
         while let Some(parent) = tree.members.get(next).map(|member| member.process.pid) {
@@ -110,13 +115,36 @@ impl ProcessTree {
             }
             next += 1;
         }
+        tree.add_hidden_group(leader);
         Some(tree)
+    }
+
+    fn add_hidden_leader(&mut self, leader: i32) {
+        if self.members.iter().all(|it| it.process.pid != leader)
+            && sys::is_unreaped_child(leader)
+            && sys::peek_exit_status(leader).is_none()
+        {
+            self.members.push(TreeMember {
+                process: Process::hidden_child(leader),
+                pidfd: PidFd::new(leader),
+            });
+        }
+    }
+
+    fn add_hidden_group(&mut self, leader: i32) {
+        if self.members.iter().all(|it| it.process.group != leader || it.process.is_dead)
+            && sys::is_unreaped_child(leader)
+            && sys::has_living_child_in_group(leader)
+        {
+            let process = Process { pid: -leader, group: leader, ..Process::hidden_child(leader) };
+            self.members.push(TreeMember { process, pidfd: None });
+        }
     }
 
     /// A tree with only this unreaped child, for when there is no time for a scan.
     pub(super) fn of_child(pid: i32) -> Self {
-        let member = Process::read(pid).map(|process| TreeMember { process, pidfd: None });
-        Self { members: member.into_iter().collect(), ..Self::default() }
+        let process = Process::read(pid).unwrap_or_else(|| Process::hidden_child(pid));
+        Self { members: vec![TreeMember { process, pidfd: None }], ..Self::default() }
     }
 
     /// Opens a pidfd for the process `found`, and adds the process to the tree. The process is read
@@ -163,7 +191,7 @@ impl ProcessTree {
     pub(super) fn reap_children_except(&mut self, leader: i32) -> Vec<(Process, JobStatus)> {
         let mut reaped = Vec::new();
         self.members.retain(|TreeMember { process, .. }| {
-            let is_orphan = process.parent == self.parent && process.pid != leader;
+            let is_orphan = process.parent == self.parent && process.pid.abs() != leader;
             let status = if is_orphan { sys::reap_zombie(process.pid) } else { None };
             reaped.extend(status.map(|status| (*process, status)));
             status.is_none()

@@ -27,6 +27,6 @@ pub(super) use signal::{
     set_ignored, stop_with_signal,
 };
 pub(super) use wait::{
-    is_unreaped_child, peek_exit_status, reap_zombie, reap_zombies, take_stop_signal,
-    wait_for_child,
+    has_living_child_in_group, is_unreaped_child, peek_exit_status, reap_zombie, reap_zombies,
+    take_stop_signal, wait_for_child,
 };
