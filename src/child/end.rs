@@ -6,6 +6,11 @@ use std::time::Duration;
 /// assumed to have another cause.
 pub(super) const TYPICAL_EXIT_TIME: Duration = Duration::from_secs(10);
 
+/// How long after KILL a process counts as a [`Survivor`]. Must exceed
+/// `NESTED_GUARD_GRACE_PERIOD` in `shutdown`, the time that guards of nested runs get to release their
+/// locks.
+pub(super) const UNKILLABLE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How a process ended. (nix's `WaitStatus` cannot represent real-time signals.)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobStatus {
@@ -44,10 +49,8 @@ pub enum JobEndReason {
     NoGuard,
     /// The guard was killed, and the job with it.
     GuardKilled,
-    /// The job is still alive after KILL, for example in uninterruptible sleep.
-    Unkillable,
-    /// The job has not ended, because it belongs to another user and we may not kill it.
-    AnotherUser,
+    /// The job is still alive after its lease, and after KILL. `/proc` may hide the survivor.
+    Unkillable(Option<Survivor>),
 }
 
 /// Why every process of a job is being ended: first with `--signal`, then with KILL.
@@ -72,7 +75,16 @@ pub enum KillReason {
     Leftovers,
 }
 
-/// A process that a message names.
+/// A process that has to end, but that KILL does not end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Survivor {
+    /// It was sent KILL, and is for example in uninterruptible sleep.
+    Stuck(NamedProcess),
+    /// We may not signal it.
+    AnotherUser(NamedProcess),
+}
+
+/// A process that a message names. Its name is empty if `/proc` hides it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NamedProcess {
     pub pid: i32,

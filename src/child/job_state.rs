@@ -1,14 +1,10 @@
 //! Tracks what the wrapper knows about the job, and decides when and why the job is over.
 
-use super::end::{JobEnd, JobEndReason, JobStatus, TerminationTrigger};
+use super::end::{
+    JobEnd, JobEndReason, JobStatus, Survivor, TerminationTrigger, UNKILLABLE_TIMEOUT,
+};
 use super::shared_state::{EndScope, SharedState};
 use crate::clock::BootTime;
-use std::time::Duration;
-
-/// How long the wrapper waits for the job to die after KILL. Must exceed
-/// `NESTED_GUARD_GRACE_PERIOD` in `shutdown`, the time that guards of nested runs get to release their
-/// locks.
-pub(super) const UNKILLABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum JobPhase {
@@ -92,12 +88,11 @@ impl JobState {
         self.was_ended_by_lease.then_some(JobEndReason::Lease).or(timed_out)
     }
 
-    /// Returns how the job ended, or `None` if the job is not over yet. `may_signal_all` tells
-    /// whether we are permitted to signal each process that has survived KILL.
+    /// Returns how the job ended, or `None` if the job is not over yet.
     pub(super) fn end_if_over(
         &self,
         shared: SharedState,
-        may_signal_all: impl FnOnce() -> bool,
+        find_survivor: impl FnOnce() -> Option<Survivor>,
     ) -> Option<JobEnd> {
         let status = if let JobPhase::Ended(_, status) = self.phase { Some(status) } else { None };
         let reason = match self.phase {
@@ -108,11 +103,7 @@ impl JobState {
                 status.end_reason(self.termination_reason_so_far(), self.reason_at_guard_death)
             }
             _ if self.killed_at.is_some_and(|at| BootTime::now() >= at + UNKILLABLE_TIMEOUT) => {
-                if may_signal_all() {
-                    JobEndReason::Unkillable
-                } else {
-                    JobEndReason::AnotherUser
-                }
+                JobEndReason::Unkillable(find_survivor())
             }
             _ => return None,
         };

@@ -3,7 +3,7 @@
 //! Each message is one packet, so it arrives whole and in order. The wrapper can still read the
 //! messages of a guard that is dead.
 
-use super::end::{JobEndReason, JobStatus, KillReason, NamedProcess, TerminationTrigger};
+use super::end::{JobEndReason, JobStatus, KillReason, NamedProcess, Survivor, TerminationTrigger};
 use super::shared_state::EndScope;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
@@ -41,6 +41,8 @@ pub(super) enum Report {
     KillSent(KillReason),
     /// This process is the first that was still alive when it was sent KILL.
     Killed(NamedProcess, KillReason),
+    /// This process has survived a KILL that the lease did not cause.
+    Survived(Survivor),
     /// All processes in this scope have ended.
     AllEnded(EndScope),
 }

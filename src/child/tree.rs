@@ -12,7 +12,7 @@
 //! process group without it, so its tree has a stand-in for each of them that is hidden. The pid of
 //! the group's stand-in is negative, as in kill(2).
 
-use super::end::{JobStatus, NamedProcess};
+use super::end::{JobStatus, NamedProcess, Survivor};
 use super::process::{self, Process};
 use super::sys::{self, PidFd};
 use crate::clock::BootTime;
@@ -51,12 +51,22 @@ impl TreeMember {
         true
     }
 
-    /// Names the process for the report of a KILL, unless it is a guard or is known to have died.
+    /// Names the process for the report of a KILL, unless it is a guard, is known to have died, or
+    /// may not be signalled.
     pub(super) fn as_victim(&self) -> Option<NamedProcess> {
         let Process { pid, name, is_dead, .. } = self.process;
         let is_alive = !is_dead && self.pidfd.as_ref().is_none_or(PidFd::is_alive);
-        (is_alive && !self.process.is_guard()).then_some(NamedProcess { pid, name })
+        (is_alive && !self.process.is_guard() && sys::may_signal(pid))
+            .then_some(NamedProcess { pid, name })
     }
+}
+
+/// Chooses which of the `living` processes to name after KILL. Another user's comes first, because
+/// the user can do something about that.
+pub(super) fn survivor_among(living: &[Process]) -> Option<Survivor> {
+    let named = |&Process { pid, name, .. }: &Process| NamedProcess { pid, name };
+    let forbidden = living.iter().find(|it| !sys::may_signal(it.pid)).map(named);
+    forbidden.map(Survivor::AnotherUser).or_else(|| living.first().map(named).map(Survivor::Stuck))
 }
 
 /// All processes of the job.
@@ -199,12 +209,16 @@ impl ProcessTree {
         reaped
     }
 
-    pub(super) fn living(&self) -> impl Iterator<Item = i32> {
-        self.members.iter().filter(|it| !it.process.is_dead).map(|member| member.process.pid)
+    fn living(&self) -> impl Iterator<Item = Process> {
+        self.members.iter().map(|member| member.process).filter(|it| !it.is_dead)
+    }
+
+    pub(super) fn survivor(&self) -> Option<Survivor> {
+        survivor_among(&self.living().collect::<Vec<_>>())
     }
 
     pub(super) fn count_living_except(&self, leader: i32) -> usize {
-        self.living().filter(|pid| *pid != leader).count()
+        self.living().filter(|it| it.pid != leader).count()
     }
 
     /// The first process that a KILL would hit now.

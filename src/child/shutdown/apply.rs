@@ -4,19 +4,14 @@ use super::ledger::{Receipt, Sent};
 use super::positions::{JobLayout, positions};
 use super::rules::{DueSignals, Ending, due_signals};
 use super::{SentKill, Shutdown};
-use crate::child::end::KillReason;
+use crate::child::end::{KillReason, UNKILLABLE_TIMEOUT};
 use crate::child::message::Report;
 use crate::child::process::Process;
 use crate::child::shared_state::EndScope;
 use crate::child::sys;
-use crate::child::tree::TreeMember;
+use crate::child::tree::{TreeMember, survivor_among};
 use crate::child::work_sessions::Evidence;
 use crate::clock::BootTime;
-use std::time::Duration;
-
-/// How long the quick rounds of KILL go on. A process that survives them belongs to another user or
-/// hangs in the kernel, and gets KILL again at each routine scan.
-const QUICK_KILL_PERIOD: Duration = Duration::from_secs(3);
 
 /// The processes of the last scan that must end, by their index in it.
 type MustEnd = Vec<(usize, DueSignals)>;
@@ -36,9 +31,7 @@ impl Shutdown {
         if self.leader_end.is_some() && remaining.is_empty() && !may_have_missed {
             return self.report_scope_ended(ending.scope, send_report);
         }
-        if self.sent_kill.is_some_and(|kill| now < kill.first_sent_at + QUICK_KILL_PERIOD) {
-            self.pace.scan_for_next_kill(now);
-        }
+        self.follow_up_on_kill(now, &remaining, send_report);
         if self.leader_end.is_none() && ending.scope != EndScope::Tree {
             return;
         }
@@ -48,6 +41,26 @@ impl Shutdown {
         let times = must_end.iter().flat_map(|(_, due)| [due.signal_at, due.kill_at]);
         self.pace.scan_at(times.min().unwrap_or(BootTime::NEVER));
         self.pace.wait_for(remaining, now, self.tree.processes_on_host());
+    }
+
+    /// Plans quick rounds of KILL, and then reports a process that has survived them. It gets KILL
+    /// again at each routine scan. After the lease, the wrapper gives up and names it instead.
+    fn follow_up_on_kill(
+        &mut self,
+        now: BootTime,
+        remaining: &[Process],
+        send_report: &mut dyn FnMut(Report),
+    ) {
+        let Some(kill) = &mut self.sent_kill else { return };
+        if now < kill.first_sent_at + UNKILLABLE_TIMEOUT {
+            self.pace.scan_for_next_kill(now);
+        } else if kill.reason != KillReason::Lease
+            && !kill.has_named_survivor
+            && let Some(survivor) = survivor_among(remaining)
+        {
+            kill.has_named_survivor = true;
+            send_report(Report::Survived(survivor));
+        }
     }
 
     /// Sends the signals that are due. Returns the facts, and the living processes that must end,
@@ -150,7 +163,12 @@ impl Shutdown {
         if self.sent_kill.is_none_or(|kill| kill.reason != reason) {
             send_report(Report::KillSent(reason));
         }
-        let first = SentKill { first_sent_at: now, reason, has_named_victim: false };
+        let first = SentKill {
+            first_sent_at: now,
+            reason,
+            has_named_victim: false,
+            has_named_survivor: false,
+        };
         let kill = self.sent_kill.get_or_insert(first);
         kill.reason = reason;
         if let Some(victim) = victim

@@ -51,6 +51,7 @@ struct SentKill {
     first_sent_at: BootTime,
     reason: KillReason,
     has_named_victim: bool,
+    has_named_survivor: bool,
 }
 
 pub(super) struct Shutdown {

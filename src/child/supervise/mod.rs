@@ -10,9 +10,9 @@ mod takeover;
 
 use super::backstop::LateGuardTracker;
 use super::descriptors;
-use super::end::{JobEnd, JobEndReason, KillReason, NamedProcess, TerminationTrigger};
+use super::end::{JobEnd, JobEndReason, KillReason, NamedProcess, Survivor, TerminationTrigger};
 use super::forward::SignalForwarder;
-use super::job_state::{JobPhase, JobState, UNKILLABLE_TIMEOUT};
+use super::job_state::{JobPhase, JobState};
 use super::launch::{JobGroup, JobPlan};
 use super::message::Report;
 use super::parent::JobParent;
@@ -48,8 +48,6 @@ pub struct Job {
     forwarder: SignalForwarder,
     backstop: LateGuardTracker,
     cutoff_backstop: LateGuardTracker,
-    /// When to report [`JobEvent::SurvivedKill`].
-    report_survival_at: BootTime,
     snapshot: TreeSnapshot,
     /// Whether the job's process is still waiting for the wrapper's permission to exec
     /// (`StartBlocker::Wrapper`).
@@ -72,7 +70,7 @@ pub enum JobEvent {
     Killed(NamedProcess, KillReason),
     /// The job has survived a KILL that its lease did not cause. The lock must be kept until the
     /// job is over.
-    SurvivedKill,
+    SurvivedKill(Survivor),
     /// The guard died, and we are ending the job.
     GuardDied,
     /// All processes that had to end have ended, or we gave up on them.
@@ -99,7 +97,6 @@ impl Job {
             forwarder: SignalForwarder::new(plan, early),
             backstop: LateGuardTracker::default(),
             cutoff_backstop: LateGuardTracker::default(),
-            report_survival_at: BootTime::NEVER,
             snapshot: TreeSnapshot::default(),
             holds_start: plan.group == JobGroup::Shared,
             release_descriptors_at: BootTime::now() + DESCRIPTOR_RELEASE_DELAY,
@@ -131,19 +128,14 @@ impl Job {
             if must_check || !self.events.is_empty() {
                 continue;
             }
-            let may_signal_all =
-                || self.parent.scan_process_tree(self.pid()).living().all(sys::may_signal);
-            if let Some(end) = self.state.end_if_over(self.plan.shared, may_signal_all) {
+            let find_survivor = || self.parent.scan_process_tree(self.pid()).survivor();
+            if let Some(end) = self.state.end_if_over(self.plan.shared, find_survivor) {
                 if let Some(terminal) = self.terminal.as_ref().filter(|_| end.was_killed()) {
                     terminal.restore_modes();
                 }
                 return JobEvent::Over(end);
             }
-            if BootTime::now() >= self.report_survival_at {
-                self.report_survival_at = BootTime::NEVER;
-                return JobEvent::SurvivedKill;
-            }
-            let next = next.min(self.report_survival_at).min(self.release_descriptors_if_due());
+            let next = next.min(self.release_descriptors_if_due());
             let next = next
                 .min(self.enforce_lease_deadline())
                 .min(self.enforce_time_limit_and_forced_stop());
@@ -309,13 +301,15 @@ impl Job {
             }
             (Report::KillSent(reason @ (KillReason::Cutoff | KillReason::Leftovers)), _) => {
                 self.state.was_killed_at_cutoff |= reason == KillReason::Cutoff;
-                self.report_survival_at = BootTime::now() + UNKILLABLE_TIMEOUT;
             }
             (Report::KillSent(KillReason::Lease), _) => {
                 self.state.was_ended_by_lease = true;
                 self.state.killed_at.get_or_insert_with(BootTime::now);
             }
             (Report::Killed(process, reason), _) => self.report_victim(Some(process), reason),
+            (Report::Survived(survivor), _) => {
+                self.events.push_back(JobEvent::SurvivedKill(survivor))
+            }
             (Report::AllEnded(must_end), _) => {
                 self.state.ended_scope = self.state.ended_scope.max(Some(must_end));
             }
