@@ -8,7 +8,7 @@ use crate::support::job_dir::chmod;
 use crate::support::jobs::{KEY, write_executable};
 use crate::support::lease::assert_held_until_dead;
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Run, Running, Server, proc, skip, tools, wait_until};
+use crate::support::{JobDir, Run, Running, Server, skip, tools, wait_until};
 
 /// Runs a command as an ordinary user, who sees only the processes that it may trace.
 const HIDEPID: &str = "unshare -m sh -c 'mount -t proc -o hidepid=2 proc /proc && exec \"$@\"' sh \
@@ -115,9 +115,6 @@ fn with_the_proc_of_another_namespace_the_job_gets_term_and_ends_under_the_lock(
 #[test]
 fn the_processes_of_another_namespace_do_not_count_as_the_job() {
     let Some(scene) = Scene::new("unshare -pf") else { return };
-    if proc::children(2).is_empty() {
-        return skip("/proc shows no kernel threads");
-    }
     let run = scene.run("redlock-run --key job --time-limit 100ms --kill-after 1h sleep 600");
     run.finish().stderr_contains("has reached its time limit").expect_status(124);
 }
@@ -126,7 +123,7 @@ fn the_processes_of_another_namespace_do_not_count_as_the_job() {
 fn check_warns_of_a_proc_that_hides_processes() {
     for (host, warning) in [
         (HIDEPID, "/proc is mounted with hidepid"),
-        (FOREIGN, "/proc belongs to another pid namespace"),
+        ("unshare -pf", "/proc belongs to another pid namespace"),
     ] {
         let Some(scene) = Scene::new(host) else { return };
         scene.run("redlock-run check").finish().stdout_contains(warning).expect_status(1);
