@@ -11,7 +11,7 @@
 use super::rules::Signalled;
 use crate::child::process::Process;
 use crate::clock::BootTime;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 
 /// A signal, and when it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,7 +194,8 @@ impl SignalLedger {
             return;
         }
         self.unseen = Receipt::Unknown;
-        let mut family = HashSet::from([pid]);
+        // Every run comes here, and the first `HashSet` would cost a system call for its seed.
+        let mut family = BTreeSet::from([pid]);
         for (process, receipt) in &mut self.entries {
             if pid == self.leader || family.contains(&process.parent) {
                 family.insert(process.pid);
