@@ -80,7 +80,9 @@ impl WorkSessions {
                         it.group == it.session || it.group == it.pid || ignores_hang_up(it);
                 }
                 has_daemon.retain(|_, has_daemon| !*has_daemon);
-                has_daemon.into_keys().for_each(|session| self.add(session));
+                for session in has_daemon.into_keys() {
+                    self.add(session);
+                }
             }
         }
     }

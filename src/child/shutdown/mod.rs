@@ -213,7 +213,7 @@ impl Shutdown {
         match status {
             JobStatus::Exited(_) => self.ledger.note_exit(pid),
             JobStatus::Killed(_) => {
-                self.work_sessions.note(Evidence::KilledOrphan { pid, session })
+                self.work_sessions.note(Evidence::KilledOrphan { pid, session });
             }
         }
     }

@@ -308,7 +308,7 @@ impl Job {
             }
             (Report::Killed(process, reason), _) => self.report_victim(Some(process), reason),
             (Report::Survived(survivor), _) => {
-                self.events.push_back(JobEvent::SurvivedKill(survivor))
+                self.events.push_back(JobEvent::SurvivedKill(survivor));
             }
             (Report::AllEnded(must_end), _) => {
                 self.state.ended_scope = self.state.ended_scope.max(Some(must_end));
