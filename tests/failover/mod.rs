@@ -7,9 +7,13 @@
 mod confirmation;
 /// Network partitions while nested runs hold the lock.
 mod nested_partitions;
+/// The wait for the Sentinels beyond a majority.
+mod objections;
 /// Network partitions.
 mod partitions;
 /// Replicas that must confirm a lock, and those that need not.
 mod replicas;
 /// Redis Sentinel.
 mod sentinel;
+/// Sentinels that are listed, but gone.
+mod silent_sentinels;

@@ -1,18 +1,14 @@
 //! Replicas that cannot take over neither stop the locks nor confirm them for others.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::cluster::Cluster;
 use crate::support::dns::{SLOW_NAME, with_slow_name};
 use crate::support::jobs::{KEY, SLEEPS};
-use crate::support::sentinels::{MASTER, Sentinel, SentinelGroup};
+use crate::support::sentinels::{MASTER, STALL_THAT_HIDES_A_SENTINEL, Sentinel, SentinelGroup, at};
 use crate::support::server::has;
 use crate::support::wait::SOON;
-use crate::support::{Outcome, Run, Server, wait_until};
-
-fn at(urls: &str, args: &[&str]) -> Run {
-    Run::without_url(args).env("REDLOCK_RUN_URL", urls).env("REDLOCK_RUN_SENTINEL", MASTER)
-}
+use crate::support::{Outcome, Run, Server, stalls, wait_until};
 
 fn run(urls: &str, wait: &str) -> Outcome {
     at(urls, &["-q", "-w", wait, "--key", KEY, "echo", "ran"]).finish()
@@ -205,13 +201,15 @@ fn only_the_first_sentinel_objects(watched: &SentinelGroup) {
     let patient = ["-n", "--connect-timeout=60s", "--command-timeout=4s", "--key", KEY, "true"];
 
     let without_the_first = urls.split_once(' ').expect("three addresses").1;
-    at(without_the_first, &patient).finish().stderr_contains(&missing).expect_status(69);
-
-    watched.stop_sentinel(0);
-    let mut waiting = at(&urls, &patient).spawn();
-    waiting.keeps_running(Duration::from_millis(300));
-    watched.continue_sentinel(0);
-    waiting.finish().stderr_contains(&missing).expect_status(69);
+    for urls in [without_the_first, &watched.urls_with_slow_first_sentinel()] {
+        stalls::until_conclusive(|| {
+            let began = Instant::now();
+            let outcome = at(urls, &patient).finish();
+            (outcome.code() != Some(0)
+                || stalls::longest_since(began) < STALL_THAT_HIDES_A_SENTINEL)
+                .then(|| outcome.stderr_contains(&missing).expect_status(69))
+        });
+    }
 
     // A Sentinel that stays silent must not stop all locks.
     watched.stop_sentinel(0);

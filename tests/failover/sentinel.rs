@@ -107,6 +107,18 @@ fn a_lock_that_no_replica_confirms_is_released() {
     }
 }
 
+/// The release needs a new look-up, which waits for the hung Sentinel.
+#[test]
+fn a_lock_that_no_replica_confirms_is_released_although_a_sentinel_hangs() {
+    let watched = SentinelGroup::start(1, None, None);
+    watched.cut_off_replicas();
+    watched.stop_sentinel(0);
+    for wait in ["0", "300ms", "1s", "1700ms"] {
+        run(&watched, &["--ttl", "1h", "-w", wait], "true").finish().any_output().expect_status(69);
+        wait_until("the lock is released", SOON, || !watched.servers[0].redis.exists(KEY));
+    }
+}
+
 #[test]
 fn with_all_replicas_down_the_master_is_enough() {
     let watched = SentinelGroup::start(1, None, None);
@@ -148,10 +160,20 @@ fn the_sentinels_have_a_password_of_their_own() {
 }
 
 #[test]
-fn a_hanging_sentinel_does_not_delay_the_run() {
+fn a_hanging_sentinel_delays_the_run_only_briefly() {
     let watched = SentinelGroup::start(0, None, None);
     watched.stop_sentinel(0);
     let outcome = run(&watched, &["-n"], "echo ran").finish();
-    // Waiting for that Sentinel would take a second per request.
+    // Waiting until that Sentinel times out would take a second per request.
     outcome.within(Duration::from_millis(900)).stdout("ran\n").expect_status(0);
+}
+
+#[test]
+fn a_free_lock_is_granted_if_the_wait_limit_is_shorter_than_the_wait_for_a_sentinel() {
+    let watched = SentinelGroup::start(0, None, None);
+    watched.stop_sentinel(0);
+    // A busy machine can miss such a short limit in any one try.
+    wait_until("a run gets the lock", SOON, || {
+        run(&watched, &["-w", "200ms"], "true").finish().code() == Some(0)
+    });
 }

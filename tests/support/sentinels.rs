@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -12,18 +13,31 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::client::Client;
+use super::far::Far;
+use super::run::Run;
 use super::server::{SYNCS_AT_ONCE, Server, dying_with_this_thread, free_port, program};
 use super::wait::{SOON, wait_until};
 
 /// The name under which the Sentinels know the master.
 pub(crate) const MASTER: &str = "mymaster";
 
+/// A run waits 250 ms for the Sentinels beyond a majority. A stall of this length on the way to a
+/// Sentinel, and another on the way back, can make the run miss that Sentinel's answer.
+pub(crate) const STALL_THAT_HIDES_A_SENTINEL: Duration = Duration::from_millis(100);
+
+/// `redlock-run ARGS` with the Sentinels at `urls`.
+pub(crate) fn at(urls: &str, args: &[&str]) -> Run {
+    Run::without_url(args).env("REDLOCK_RUN_URL", urls).env("REDLOCK_RUN_SENTINEL", MASTER)
+}
+
 /// The servers and their Sentinels.
 pub(crate) struct SentinelGroup {
     /// The initial master, then its replicas.
     pub(crate) servers: Vec<Server>,
     pub(crate) sentinels: Vec<Sentinel>,
-    _dir: TempDir,
+    sentinel_settings: String,
+    sentinel_password: Option<String>,
+    dir: TempDir,
 }
 
 pub(crate) struct Sentinel {
@@ -68,6 +82,16 @@ impl Sentinel {
     fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).expect("a pid");
         kill(Pid::from_raw(pid), signal).expect("it is our child");
+    }
+
+    pub(crate) fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    /// The port of the server that this Sentinel names as the master.
+    pub(crate) fn master_port(&self) -> Option<u16> {
+        let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER];
+        self.redis.try_query::<Vec<String>>(&words).ok()?.get(1)?.parse().ok()
     }
 
     /// The replicas that this Sentinel announces.
@@ -134,36 +158,76 @@ impl SentinelGroup {
         if let Some(password) = sentinel_password {
             let _ = writeln!(settings, "requirepass {password}");
         }
-        let sentinel = |_| {
-            Sentinel::start(dir.path(), ("127.0.0.1", free_port()), &settings, sentinel_password)
+        let mut watched = Self {
+            servers,
+            sentinels: Vec::new(),
+            sentinel_settings: settings,
+            sentinel_password: sentinel_password.map(Into::into),
+            dir,
         };
-        let sentinels = (0..3).map(sentinel).collect();
-        let watched = Self { servers, sentinels, _dir: dir };
-        watched.wait_until_ready(replicas.len());
+        watched.add_sentinels(3);
         watched
+    }
+
+    /// Starts `count` further Sentinels, and waits until all Sentinels know each other.
+    pub(crate) fn add_sentinels(&mut self, count: usize) {
+        for _ in 0..count {
+            let port = free_port();
+            let socket = self.socket_of_sentinel(port);
+            let settings = format!("unixsocket {}\n{}", socket.display(), self.sentinel_settings);
+            let password = self.sentinel_password.as_deref();
+            self.sentinels.push(Sentinel::start(
+                self.dir.path(),
+                ("127.0.0.1", port),
+                &settings,
+                password,
+            ));
+        }
+        self.wait_until_ready(self.servers.len() - 1);
+    }
+
+    fn socket_of_sentinel(&self, port: u16) -> PathBuf {
+        self.dir.path().join(format!("{port}.sock"))
+    }
+
+    /// Starts a further replica of the initial master, and does not wait for the Sentinels.
+    pub(crate) fn add_replica(&mut self, options: &[&str]) {
+        let port = self.servers[0].port().to_string();
+        let args = [options, &SYNCS_AT_ONCE, &["--replicaof", "127.0.0.1", &port]].concat();
+        let replica = Server::start_on_port(&args);
+        wait_until("the replica is connected", SOON, || {
+            replica.redis.query::<String>(&["INFO"]).contains("master_link_status:up")
+        });
+        self.servers.push(replica);
     }
 
     pub(crate) fn wait_until_ready(&self, replicas: usize) {
         wait_until(
             "the Sentinels know all replicas and each other",
             Duration::from_secs(30),
-            || self.sentinels.iter().all(|sentinel| sentinel.knows(replicas, 3)),
+            || self.sentinels.iter().all(|sentinel| sentinel.knows(replicas, self.sentinels.len())),
         );
     }
 
     /// The Sentinels' addresses.
     pub(crate) fn urls(&self) -> String {
-        let url = |sentinel: &Sentinel| format!("redis://127.0.0.1:{}", sentinel.port);
-        self.sentinels.iter().map(url).collect::<Vec<_>>().join(" ")
+        self.urls_of(0..self.sentinels.len())
+    }
+
+    pub(crate) fn urls_of(&self, sentinels: Range<usize>) -> String {
+        let url = |sentinel: &Sentinel| format!("redis://{}", sentinel.address());
+        self.sentinels[sentinels].iter().map(url).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Like `urls`, but the first Sentinel is behind a proxy, so that its answer comes last.
+    pub(crate) fn urls_with_slow_first_sentinel(&self) -> String {
+        let far = Far::on_ports(&[self.socket_of_sentinel(self.sentinels[0].port)]);
+        format!("{} {}", far.url(), self.urls_of(1..self.sentinels.len()))
     }
 
     /// The index of the server that a majority of the Sentinels report as the master.
     pub(crate) fn master(&self) -> Option<usize> {
-        let master_port = |sentinel: &Sentinel| {
-            let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER];
-            sentinel.redis.try_query::<Vec<String>>(&words).ok()?.get(1)?.parse::<u16>().ok()
-        };
-        let ports: Vec<u16> = self.sentinels.iter().filter_map(master_port).collect();
+        let ports: Vec<u16> = self.sentinels.iter().filter_map(Sentinel::master_port).collect();
         let port =
             ports.iter().find(|port| ports.iter().filter(|other| other == port).count() > 1)?;
         self.servers.iter().position(|server| server.port() == *port)
@@ -196,10 +260,6 @@ impl SentinelGroup {
     /// Stops one of the Sentinels as a hung machine would.
     pub(crate) fn stop_sentinel(&self, index: usize) {
         self.sentinels[index].signal(Signal::SIGSTOP);
-    }
-
-    pub(crate) fn continue_sentinel(&self, index: usize) {
-        self.sentinels[index].signal(Signal::SIGCONT);
     }
 }
 

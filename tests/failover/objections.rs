@@ -1,0 +1,174 @@
+//! The Sentinel that leads a failover may know more than the majority, so a run waits briefly for
+//! the other Sentinels. That wait must be long enough to lose no lock, and too short to end a job.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use crate::support::jobs::{KEY, retry_if_stalled};
+use crate::support::sentinels::{MASTER, STALL_THAT_HIDES_A_SENTINEL, Sentinel, SentinelGroup, at};
+use crate::support::server::has;
+use crate::support::wait::SOON;
+use crate::support::{Server, stalls, wait_until};
+
+#[test]
+fn a_failover_to_a_new_replica_loses_no_lock() {
+    assert_no_lock_is_lost(|| {
+        let mut watched = SentinelGroup::start(1, None, None);
+        inform_only_the_first_sentinel(&watched);
+        watched.add_replica(&["--replica-priority", "1"]);
+        let urls = watched.urls_with_slow_first_sentinel();
+        (watched, urls)
+    });
+}
+
+#[test]
+fn a_failover_to_a_replica_that_had_priority_0_loses_no_lock() {
+    assert_no_lock_is_lost(|| {
+        let watched = with_replica_of_priority_0(3);
+        raise_priority(&watched);
+        let urls = watched.urls_with_slow_first_sentinel();
+        (watched, urls)
+    });
+}
+
+#[test]
+fn an_unnamed_sentinel_can_object_while_a_named_one_hangs() {
+    assert_no_lock_is_lost(|| {
+        let watched = with_replica_of_priority_0(4);
+        raise_priority(&watched);
+        watched.stop_sentinel(3);
+        let urls = watched.urls_of(1..4);
+        (watched, urls)
+    });
+}
+
+#[test]
+fn a_short_lease_survives_a_hung_sentinel_with_a_long_connect_timeout() {
+    let watched = with_replica_of_priority_0(3);
+    watched.stop_sentinel(0);
+    assert_short_lease_survives(&watched.urls(), "5s");
+}
+
+#[test]
+fn a_short_lease_survives_a_named_and_an_unnamed_sentinel_that_hang() {
+    let watched = with_replica_of_priority_0(4);
+    watched.stop_sentinel(0);
+    watched.stop_sentinel(3);
+    assert_short_lease_survives(&watched.urls_of(0..3), "2s");
+}
+
+/// One objection is final, so the hung Sentinel's answer could not exempt the replica.
+#[test]
+fn a_short_lease_survives_a_hung_sentinel_while_the_others_disagree_on_a_priority() {
+    if !has("keep a Sentinel from asking for news") {
+        return;
+    }
+    let mut watched = with_replica_of_priority_0(3);
+    // While this replica is exempt, each renewal asks the Sentinels.
+    watched.add_replica(&["--replica-priority", "0"]);
+    for sentinel in &watched.sentinels {
+        wait_for_priority(sentinel, &watched.servers[3], "0");
+    }
+    raise_priority(&watched);
+    wait_for_priority(&watched.sentinels[0], &watched.servers[2], "1");
+    watched.stop_sentinel(2);
+    assert_short_lease_survives(&watched.urls(), "2s");
+}
+
+fn assert_short_lease_survives(urls: &str, connect_timeout: &str) {
+    let args =
+        ["-w", "20s", "--connect-timeout", connect_timeout, "--ttl=1s", "-k", KEY, "sleep", "2"];
+    // A renewal has about 100 ms left after its wait for the Sentinels.
+    if let Some(outcome) = retry_if_stalled(Duration::from_millis(100), || at(urls, &args).finish())
+    {
+        outcome.any_output().expect_status(0);
+    }
+}
+
+/// Starts a group in which all `sentinels` know that the second replica has priority 0.
+fn with_replica_of_priority_0(sentinels: usize) -> SentinelGroup {
+    let mut watched = SentinelGroup::start_with(&[&[], &["--replica-priority", "0"]], None, None);
+    watched.add_sentinels(sentinels - 3);
+    for sentinel in &watched.sentinels {
+        wait_for_priority(sentinel, &watched.servers[2], "0");
+    }
+    watched
+}
+
+fn raise_priority(watched: &SentinelGroup) {
+    inform_only_the_first_sentinel(watched);
+    watched.servers[2].redis.send(&["CONFIG", "SET", "replica-priority", "1"]);
+}
+
+/// Prolongs the ten seconds by which one Sentinel can be ahead of the others.
+fn inform_only_the_first_sentinel(watched: &SentinelGroup) {
+    for (index, sentinel) in watched.sentinels.iter().enumerate() {
+        let period = if index == 0 { "2000" } else { "600000" };
+        sentinel.redis.send(&["SENTINEL", "DEBUG", "info-period", period]);
+    }
+}
+
+fn wait_for_priority(sentinel: &Sentinel, replica: &Server, priority: &str) {
+    let port = replica.port().to_string();
+    wait_until("a Sentinel knows the replica's priority", SOON, || {
+        sentinel.replicas().iter().any(|it| it["port"] == port && it["slave-priority"] == priority)
+    });
+}
+
+/// Asserts that the second replica has every lock that was granted during a failover to it.
+/// `set_up` returns a group in which that replica has priority 1, and the URLs to use.
+///
+/// Jobs would hide a lost lock, because they end before the new master grants anything.
+fn assert_no_lock_is_lost(set_up: impl Fn() -> (SentinelGroup, String)) {
+    if !has("keep a Sentinel from asking for news") {
+        return;
+    }
+    stalls::until_conclusive(|| {
+        let (watched, urls) = set_up();
+        let promoted = &watched.servers[2];
+        wait_for_priority(&watched.sentinels[0], promoted, "1");
+        at(&urls, &["-q", "-w", "20s", "-k", KEY, "true"]).finish().any_output().expect_status(0);
+        let granted = acquire_during(&urls, || fail_over_to(&watched, promoted));
+        let lost: Vec<_> = granted.iter().filter(|it| !promoted.redis.exists(&it.key)).collect();
+        let tally = format!("{} of {} locks were lost", lost.len(), granted.len());
+        assert!(lost.iter().all(|it| it.stall >= STALL_THAT_HIDES_A_SENTINEL), "{tally}");
+        println!("{tally}");
+        lost.is_empty().then_some(())
+    });
+}
+
+fn fail_over_to(watched: &SentinelGroup, replica: &Server) {
+    wait_until("the first Sentinel accepts the failover", SOON, || {
+        watched.sentinels[0].redis.try_query::<String>(&["SENTINEL", "FAILOVER", MASTER]).is_ok()
+    });
+    wait_until("three Sentinels name the new master", SOON, || {
+        watched.sentinels[..3].iter().all(|it| it.master_port() == Some(replica.port()))
+    });
+}
+
+struct Grant {
+    key: String,
+    /// The longest stall of the machine while `acquire` ran.
+    stall: Duration,
+}
+
+/// Takes one lock after the other for an hour. Begins `operation` once a lock has been granted, and
+/// stops when it is over.
+fn acquire_during(urls: &str, operation: impl FnOnce() + Send) -> Vec<Grant> {
+    let granted = Mutex::new(Vec::new());
+    std::thread::scope(|scope| {
+        let operator = scope.spawn(|| {
+            wait_until("a lock is granted", SOON, || !granted.lock().unwrap().is_empty());
+            operation();
+        });
+        for number in (0..u32::MAX).take_while(|_| !operator.is_finished()) {
+            let (key, began) = (format!("probe-{number}"), Instant::now());
+            let outcome = at(urls, &["acquire", "-n", "--ttl", "1h", &key]).finish();
+            outcome.check(matches!(outcome.code(), Some(0 | 69)), "a grant or an outage");
+            if outcome.code() == Some(0) {
+                granted.lock().unwrap().push(Grant { key, stall: stalls::longest_since(began) });
+            }
+        }
+    });
+    granted.into_inner().unwrap()
+}
