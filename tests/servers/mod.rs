@@ -10,6 +10,8 @@ mod check_features;
 mod check_honesty;
 /// A Redis Cluster.
 mod cluster;
+/// Addresses that no longer belong to a cluster.
+mod cluster_addresses;
 /// A Redis that refuses or hangs.
 mod faults;
 /// Hints that grant no more ACL permissions than a command needs.

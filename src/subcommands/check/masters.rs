@@ -42,6 +42,13 @@ pub(super) fn check_only_one_master(
     report.add_finding(FindingSeverity::CannotTell, "server", text, "");
 }
 
+/// Warns of a configured address that runs do without, because it seems to have left the cluster.
+pub(super) fn warn_of_left_out_address(nodes: &Nodes, report: &mut CheckReport) {
+    let Some(Fault { node, text, hint, .. }) = nodes.left_out_address() else { return };
+    report.server = Some(node.clone());
+    report.add_finding(FindingSeverity::Warn, "address", text, hint.as_deref().unwrap_or_default());
+}
+
 fn findings_of_master(master: &Endpoint, facts: &Result<InfoFields, Fault>) -> Vec<Finding> {
     let mut report = CheckReport { server: Some(master.to_string()), findings: Vec::new() };
     match facts {
