@@ -4,7 +4,10 @@ use serde_json::Value;
 
 use crate::support::cluster::Cluster;
 use crate::support::jobs::KEY;
-use crate::support::{Outcome, Run};
+use crate::support::wait::SOON;
+use crate::support::{Outcome, Run, wait_until};
+
+const UNUSABLE: &str = "the locks on this master cannot be taken";
 
 fn check(cluster: &Cluster, options: &[&str]) -> Outcome {
     Run::without_url([&["check", "--url", &cluster.url(0)], options].concat()).finish()
@@ -53,7 +56,7 @@ fn each_run_names_the_master_that_evicts_keys() {
 }
 
 #[test]
-fn a_master_that_cannot_be_asked_gets_a_question_mark() {
+fn a_dead_master_gets_a_warning_and_a_refused_info_a_question_mark() {
     let mut cluster = Cluster::start_with(0, &["--cluster-require-full-coverage", "no"]);
     let (key, [a, b, c]) = (cluster.key_on(0), addresses(&cluster));
     cluster.servers[1].redis.send(&["ACL", "SETUSER", "default", "-info"]);
@@ -62,7 +65,7 @@ fn a_master_that_cannot_be_asked_gets_a_question_mark() {
     check(&cluster, &[&key])
         .stdout_contains(&format!("ok    memory       {a}: "))
         .stdout_contains(&format!("?     server       {b}: {unchecked}: user 'default'"))
-        .stdout_contains(&format!("?     server       {c}: {unchecked}: connection refused\n"))
+        .stdout_contains(&format!("warn  server       {c}: {UNUSABLE}: connection refused\n"))
         .expect_status(1);
 }
 
@@ -78,4 +81,42 @@ fn without_the_list_of_masters_it_reports_on_the_master_of_the_lock_and_says_so(
             .stdout_contains("the settings of the others are not checked\n")
             .expect_status(1);
     }
+}
+
+#[test]
+fn a_master_that_refuses_the_login_gets_a_warning() {
+    let cluster = Cluster::start(0);
+    let (key, [_, b, _]) = (cluster.key_on(0), addresses(&cluster));
+    cluster.servers[1].redis.send(&["CONFIG", "SET", "requirepass", "other"]);
+    check(&cluster, &[&key])
+        .stdout_contains(&format!("warn  server       {b}: {UNUSABLE}: user 'default'"))
+        .expect_status(1);
+}
+
+#[test]
+fn a_failed_trial_lock_names_the_master_that_has_failed() {
+    let mut cluster = Cluster::start_with(0, &["--cluster-require-full-coverage", "no"]);
+    let [_, b, c] = addresses(&cluster);
+    cluster.servers[1].redis.send(&["CONFIG", "SET", "requirepass", "other"]);
+    cluster.servers[2].kill();
+    for (index, master, status) in [(1, b, 77), (2, c, 69)] {
+        check(&cluster, &[&cluster.key_on(index)])
+            .stdout_contains(&format!("FAIL  lock         {master}: "))
+            .expect_status(status);
+    }
+}
+
+/// The healthy masters then refuse every lock themselves.
+#[test]
+fn the_dead_master_is_named_when_the_whole_cluster_is_down() {
+    let mut cluster = Cluster::start(0);
+    let [_, _, c] = addresses(&cluster);
+    cluster.servers[2].kill();
+    wait_until("the cluster is down", SOON, || {
+        cluster.servers[0].redis.query::<String>(&["CLUSTER", "INFO"]).contains("state:fail")
+    });
+    check(&cluster, &[])
+        .stdout_contains("CLUSTERDOWN")
+        .stdout_contains(&format!("warn  server       {c}: {UNUSABLE}: connection refused\n"))
+        .expect_status(69);
 }

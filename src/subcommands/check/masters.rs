@@ -1,10 +1,13 @@
 //! Checks the settings of each master of a cluster, because any of them may get a lock.
 
+use super::cycle::TRIAL_LOCK_TTL;
 use super::findings::Finding;
 use super::{CheckReport, FindingSeverity, server};
 use crate::client::{
-    Cluster, Endpoint, Fault, INFO_QUERY, InfoFields, NoInterrupt, Nodes, ask_each_master,
+    Cluster, Denied, Endpoint, Fault, FaultKind, INFO_QUERY, InfoFields, NoInterrupt, Nodes,
+    ask_each_master, query_cluster_of_node,
 };
+use crate::clock::BootTime;
 
 /// Checks all masters of `cluster`, which is the node at `index`. Masters for which the same was
 /// found share one finding.
@@ -30,6 +33,22 @@ pub(super) fn check_all_masters(
     report.findings.extend(shared);
 }
 
+/// Checks all masters if the node is a cluster that cannot serve. By default, one dead master makes
+/// the healthy ones refuse every lock, so the trial lock's `fault` does not name the cause.
+pub(super) fn look_for_cause_in_cluster(
+    nodes: &mut Nodes,
+    index: usize,
+    fault: &Fault,
+    report: &mut CheckReport,
+) {
+    let limit = BootTime::now() + TRIAL_LOCK_TTL;
+    if fault.kind == FaultKind::CannotServe
+        && let Ok(Some(cluster)) = query_cluster_of_node(nodes, index, limit, &mut NoInterrupt)
+    {
+        check_all_masters(nodes, index, &cluster, report);
+    }
+}
+
 /// Reports on the one `master` that has answered with `facts`, if the cluster has not listed the
 /// other masters.
 pub(super) fn check_only_one_master(
@@ -53,10 +72,22 @@ fn findings_of_master(master: &Endpoint, facts: &Result<InfoFields, Fault>) -> V
     let mut report = CheckReport { server: Some(master.to_string()), findings: Vec::new() };
     match facts {
         Ok(facts) => server::check_settings(facts, &mut report),
-        Err(fault) => {
+        Err(
+            fault @ Fault { kind: FaultKind::Denied(Denied::Command | Denied::NotOffered), .. },
+        ) => {
             let text =
                 format!("eviction and persistence are not checked, because INFO failed: {fault}");
             report.add_finding(FindingSeverity::CannotTell, "server", text, "");
+        }
+        Err(fault) => {
+            let text = format!("the locks on this master cannot be taken: {fault}");
+            let hint = match fault.kind {
+                FaultKind::Denied(_) => {
+                    "give every server of the cluster the same users and passwords"
+                }
+                _ => fault.hint.as_deref().unwrap_or_default(),
+            };
+            report.add_finding(FindingSeverity::Warn, "server", text, hint);
         }
     }
     report.findings
