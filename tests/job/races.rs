@@ -158,7 +158,10 @@ fn one_signal_does_not_abort_a_hanging_release() {
         run.signal(signal);
         let outcome = run.finish();
         assert!(since.elapsed() >= AT_ONCE, "gave up after {:?}", since.elapsed());
-        outcome.stdout(run.stdout_so_far()).stderr_contains("could not release").expect_status(3);
+        outcome
+            .stdout(run.stdout_so_far())
+            .stderr_contains("could not confirm the release")
+            .expect_status(3);
     }
 }
 
@@ -198,7 +201,10 @@ fn non_terminating_signals_do_not_abort_a_hanging_release() {
     }
     let outcome = run.finish();
     assert!(since.elapsed() >= AT_ONCE, "gave up after {:?}", since.elapsed());
-    outcome.stdout(run.stdout_so_far()).stderr_contains("could not release").expect_status(3);
+    outcome
+        .stdout(run.stdout_so_far())
+        .stderr_contains("could not confirm the release")
+        .expect_status(3);
 }
 
 #[test]

@@ -61,8 +61,9 @@ fn a_release_that_finds_redis_stopped_gives_up_soon_and_keeps_the_jobs_status() 
     let opened = Instant::now();
     run.finish()
         .stdout(run.stdout_so_far())
-        .stderr_contains("could not release lock 'job'")
+        .stderr_contains("could not confirm the release of lock 'job'")
         .stderr_contains("expires in ")
+        .stderr_contains(" at the latest")
         .expect_status(3);
     // The release times out after 2 s; the rest is a margin for a busy machine.
     stalls::assert_within("time to exit", opened, Duration::from_secs(6));
@@ -82,7 +83,7 @@ fn a_success_stays_a_success_when_the_release_fails() {
     gate.open();
     run.finish()
         .stdout(run.stdout_so_far())
-        .stderr_contains("could not release lock 'job'")
+        .stderr_contains("could not confirm the release of lock 'job'")
         .expect_status(0);
 }
 

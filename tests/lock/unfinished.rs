@@ -205,7 +205,7 @@ fn a_run_that_cannot_reach_redis_for_its_release_has_no_end() {
     let mut run = begun(&server, run);
     proxy.set(Mode::Reset);
     gate.open();
-    run.finish().stderr_contains("could not release").any_output().expect_status(0);
+    run.finish().stderr_contains("could not confirm the release").any_output().expect_status(0);
     server.redis.send(&["DEL", KEY]);
     assert_eq!(results(&server, &[]), ["no end"]);
 }

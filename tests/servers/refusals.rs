@@ -72,7 +72,10 @@ impl Refusal {
         gate.open();
         let outcome = run.finish();
         outcome.check(outcome.stdout_text().lines().count() == 1, "no TERM for the job");
-        outcome.any_output().stderr_contains("could not release lock 'job'").expect_status(0);
+        outcome
+            .any_output()
+            .stderr_contains("could not confirm the release of lock 'job'")
+            .expect_status(0);
         send(self.end);
     }
 
