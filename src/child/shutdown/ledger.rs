@@ -90,7 +90,8 @@ impl SignalLedger {
 
     /// Replaces the entries by those of a new scan.
     pub(super) fn update(&mut self, scan: &Scan<'_>) {
-        let id = |process: &Process| (process.pid, process.start_ticks);
+        // The start of the leader is unknown while `/proc` hides the leader.
+        let id = |it: &Process| (it.pid, (it.pid != self.leader).then_some(it.start_ticks));
         let old: HashMap<_, _> =
             self.entries.iter().map(|(old, receipt)| (id(old), *receipt)).collect();
         let mut parents = HashMap::new();
@@ -299,6 +300,14 @@ mod tests {
             &mut ledger,
             &[("main", LEADER, 2, LEADER, OLD, Yes), ("worker", 11, LEADER, LEADER, NEW, No)],
         );
+    }
+
+    #[test]
+    fn a_leader_that_becomes_hidden_has_still_had_its_signal() {
+        let mut ledger = SignalLedger::new(LEADER, SIGTERM);
+        assert_scan(&mut ledger, &[("main", LEADER, 2, LEADER, OLD, No)]);
+        ledger.note_signal(0, TERM);
+        assert_scan(&mut ledger, &[("hidden", LEADER, 2, LEADER, 0, Yes)]);
     }
 
     #[test]
