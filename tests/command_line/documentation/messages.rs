@@ -15,7 +15,8 @@ const MISTAKES: &str = r#"exec 2>&1
     echo >done; wait
     redlock-run -k job $other redlock-run -k job backup
     redlock-run pause --note 'database migration' job; redlock-run -n -k job backup; redlock-run resume job
-    redlock-run --ttl 5s -k job -c 'redis-cli DEL job; exec sleep 60'
+    # The job waits for the message, because its end would cancel the look-up of the key.
+    redlock-run -k job -c 'trap "" TERM; redis-cli DEL job; until [ -s lost ]; do sleep 0.05; done' 2>lost; cat lost
     redlock-run -k job backupp
     redlock-run --schedule @daily -k job report; redlock-run --schedule @daily -k job backup
     redis-cli RPUSH job data; redlock-run -k job backup
