@@ -1,23 +1,17 @@
-//! The subcommands, one module each. They share `names` (lock names and patterns), `search`,
-//! `slots`, `redis_access` and `stdout`. `keep_alive` is a part of `acquire`.
+//! The subcommands, one module each. They share `lookup`, which finds and reads locks,
+//! `redis_access` and `stdout`.
 
 mod acquire;
 mod check;
 mod complete;
 mod convert_crontab;
 mod forget;
-mod keep_alive;
-mod manual;
-mod names;
-mod odd_names;
+mod lookup;
+mod man;
 mod pause;
-mod pause_advice;
-mod read_locks;
 mod redis_access;
 mod release;
 mod resume;
-mod search;
-mod slots;
 mod status;
 mod stdout;
 mod stop;
@@ -25,6 +19,7 @@ mod stop;
 use crate::cli::{Shell, Subcommand};
 use crate::exit_status::{ExitStatus, ProgramExit};
 use anyhow::Result;
+use lookup::odd_names;
 use std::io::IsTerminal;
 
 pub fn run_subcommand(subcommand: &Subcommand) -> Result<ProgramExit> {
@@ -50,7 +45,7 @@ fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
         Subcommand::Forget(args) => forget::forget(args),
         Subcommand::ConvertCrontab(args) => convert_crontab::convert_crontab(args),
         Subcommand::Completions(args) => print(completion_script(args.shell)),
-        Subcommand::Man => print(manual::render_man_page()?),
+        Subcommand::Man => print(man::render_man_page()?),
     }
 }
 

@@ -1,6 +1,6 @@
 //! How subcommands reach Redis: their nodes, their retries, and how a signal or a fault ends them.
 
-use super::read_locks::{LockReadResult, read_locks};
+use super::lookup::read_locks::{LockReadResult, read_locks};
 use crate::child::inherited::was_ignored_at_startup;
 use crate::cli::ServerArgs;
 use crate::client::{Fault, FaultKind, Interrupt, Nodes};

@@ -20,7 +20,7 @@ use std::os::unix::ffi::OsStrExt;
 
 /// Returns the lock names among the subcommand's arguments that still need the general check for
 /// Redis URLs. The result is empty for a subcommand that does its own check or takes no names.
-pub(super) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString] {
+pub(crate) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString] {
     match subcommand {
         Subcommand::Release(args) => &args.keys,
         Subcommand::Stop(args) => std::slice::from_ref(&args.key),
@@ -38,7 +38,7 @@ pub(super) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString]
 
 /// If one of the lock `names` is a Redis URL, warns that it is read as a lock's name and not as the
 /// address of Redis. Only the first such URL is reported.
-pub(super) fn warn_if_name_is_url(names: &[OsString]) {
+pub(crate) fn warn_if_name_is_url(names: &[OsString]) {
     if let Some(url) = urls_among(names).next() {
         warn_that_url_is_a_name(url);
     }
@@ -52,7 +52,7 @@ pub(super) fn warn_if_name_is_url(names: &[OsString]) {
 /// - If no such lock exists and the URL has no password, only a warning is printed. The name may
 ///   still be right, because a free lock of `--no-trace` leaves nothing in Redis.
 /// - If the lookup fails, a warning is printed. The subcommand then meets the same failure.
-pub(super) fn refuse_urls_that_name_no_lock(
+pub(crate) fn refuse_urls_that_name_no_lock(
     names: &[OsString],
     nodes: &mut Nodes,
 ) -> Result<(), UserError> {
@@ -73,7 +73,7 @@ pub(super) fn refuse_urls_that_name_no_lock(
 ///
 /// - A URL with a password is an error, unless Redis confirms that a lock with that name exists.
 /// - A URL without a password causes a warning, but only on a terminal, because cron would mail it.
-pub(super) fn refuse_to_take_locks_named_by_urls(
+pub(crate) fn refuse_to_take_locks_named_by_urls(
     names: &[OsString],
     nodes: &mut Nodes,
 ) -> Result<(), UserError> {

@@ -1,13 +1,13 @@
 //! `acquire --keep-alive` and `acquire --pid`: the process that stays behind to renew the lock.
 
-use super::names::LockNames;
-use super::redis_access::RedisAccess;
 use crate::child::{BackgroundProcess, WatchedProcess};
 use crate::cli::AcquireArgs;
 use crate::escape::quote;
 use crate::exit_status::{UserError, config_error, usage_error};
 use crate::lock::{HeldLock, LockOptions, keep_alive, release_unused_locks};
 use crate::stderr::flush;
+use crate::subcommands::lookup::names::LockNames;
+use crate::subcommands::redis_access::RedisAccess;
 use crate::{config, debug_log};
 use anyhow::{Context, Result};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};

@@ -15,7 +15,7 @@ const DELAY_BEFORE_SHOWING_PROGRESS: Duration = Duration::from_secs(1);
 const PROGRESS_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The locks that match any of the patterns.
-pub(super) fn list_locks(
+pub(crate) fn list_locks(
     nodes: &mut Nodes,
     patterns: &[Pattern],
     interrupt: &mut dyn Interrupt,
@@ -24,7 +24,7 @@ pub(super) fn list_locks(
 }
 
 /// Searches Redis for all currently held slots with a number above 1, of any lock.
-pub(super) fn list_held_slots(
+pub(crate) fn list_held_slots(
     nodes: &mut Nodes,
     interrupt: &mut dyn Interrupt,
 ) -> Result<LockSearchResult, Fault> {
@@ -52,7 +52,7 @@ fn search(
 }
 
 /// Describes the names that a search could not examine, because the user may not read them.
-pub(super) fn describe_refused_names(refused: &BTreeMap<Key, Fault>) -> Option<String> {
+pub(crate) fn describe_refused_names(refused: &BTreeMap<Key, Fault>) -> Option<String> {
     let first = refused.keys().next()?;
     Some(match refused.len() {
         1 => format!("{first}, which is named like a lock"),
@@ -63,7 +63,7 @@ pub(super) fn describe_refused_names(refused: &BTreeMap<Key, Fault>) -> Option<S
 /// Returns the error for a subcommand whose search found names that this user may not read, or
 /// `None` if `refused` is empty. The error's hint does not suggest granting access, because those
 /// names may be another application's data instead of locks.
-pub(super) fn refused_names_fault(refused: &BTreeMap<Key, Fault>) -> Option<Fault> {
+pub(crate) fn refused_names_fault(refused: &BTreeMap<Key, Fault>) -> Option<Fault> {
     let names = describe_refused_names(refused)?;
     let fault = refused.values().next()?;
     let hint = "use a pattern that matches only your locks, or name a lock in full to see which permissions it needs";

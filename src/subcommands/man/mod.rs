@@ -9,15 +9,15 @@ use clap_mangen::roff::{Roff, bold, italic, roman};
 /// Title and text of the sections that follow SUBCOMMANDS. [`append_paragraphs`] describes the
 /// format.
 const CLOSING_SECTIONS: &[(&str, &str)] = &[
-    ("KINDS OF LOCKS", include_str!("man/locks.txt")),
-    ("SCHEDULED JOBS", include_str!("man/schedules.txt")),
-    ("REDIS", include_str!("man/redis.txt")),
-    ("EXIT STATUS", include_str!("man/exit_status.txt")),
-    ("ENVIRONMENT", include_str!("man/environment.txt")),
-    ("FILES", include_str!("man/files.txt")),
-    ("SIGNALS", include_str!("man/signals.txt")),
-    ("GUARANTEES", include_str!("man/guarantees.txt")),
-    ("BUGS", include_str!("man/bugs.txt")),
+    ("KINDS OF LOCKS", include_str!("locks.txt")),
+    ("SCHEDULED JOBS", include_str!("schedules.txt")),
+    ("REDIS", include_str!("redis.txt")),
+    ("EXIT STATUS", include_str!("exit_status.txt")),
+    ("ENVIRONMENT", include_str!("environment.txt")),
+    ("FILES", include_str!("files.txt")),
+    ("SIGNALS", include_str!("signals.txt")),
+    ("GUARANTEES", include_str!("guarantees.txt")),
+    ("BUGS", include_str!("bugs.txt")),
     (
         "SEE ALSO",
         "flock(1), timeout(1), env(1), redis-cli(1), signal(7), https://redis.io/docs/latest/develop/use/patterns/distributed-locks/",
@@ -26,7 +26,7 @@ const CLOSING_SECTIONS: &[(&str, &str)] = &[
 
 /// The source of the manual's SUBCOMMANDS section: an introduction, and then a text for each
 /// subcommand under the subheading `# NAME`.
-const SUBCOMMANDS_TEXT: &str = include_str!("man/subcommands.txt");
+const SUBCOMMANDS_TEXT: &str = include_str!("subcommands.txt");
 
 /// When the manual page was last changed in substance.
 const LAST_CHANGE_DATE: &str = "2026-12-28";
@@ -40,8 +40,8 @@ pub(super) fn render_man_page() -> Result<Vec<u8>> {
     Roff::new().control("nh", []).control("ad", ["l"]).to_writer(&mut page)?;
     man.render_name_section(&mut page)?;
     synopsis_section().to_writer(&mut page)?;
-    section_from_text("DESCRIPTION", include_str!("man/description.txt")).to_writer(&mut page)?;
-    section_from_text("EXAMPLES", include_str!("man/examples.txt")).to_writer(&mut page)?;
+    section_from_text("DESCRIPTION", include_str!("description.txt")).to_writer(&mut page)?;
+    section_from_text("EXAMPLES", include_str!("examples.txt")).to_writer(&mut page)?;
     options_section().to_writer(&mut page)?;
     subcommands_section()?.to_writer(&mut page)?;
     for (title, text) in CLOSING_SECTIONS {

@@ -9,18 +9,18 @@ use crate::protocol::{KeyState, RecordsToRead, RunsToRead};
 
 /// Selects only a lock's own key for reading, without its side keys. This is enough to learn who
 /// holds the lock.
-pub(super) const READ_HOLDER_ONLY: RecordsToRead<'static> =
+pub(crate) const READ_HOLDER_ONLY: RecordsToRead<'static> =
     RecordsToRead { side_keys: &[], runs: RunsToRead::ForMonitoring };
 
 /// A key, with its state or with the reason why that is unknown.
-pub(super) struct LockReadResult {
-    pub(super) key: Key,
-    pub(super) state: Result<KeyState, Fault>,
+pub(crate) struct LockReadResult {
+    pub(crate) key: Key,
+    pub(crate) state: Result<KeyState, Fault>,
 }
 
 /// Reads the state of each of `keys` once, and returns the results in the same order. No request
 /// lasts beyond the deadline `limit`.
-pub(super) fn read_locks(
+pub(crate) fn read_locks(
     nodes: &mut Nodes,
     keys: &[Key],
     reading: RecordsToRead<'_>,
@@ -41,7 +41,7 @@ impl LockReadResult {
     /// Returns the lock's state, or the error that prevented reading it. If the error is that the
     /// servers disagree, the lock's name is added to the error's text, which would otherwise lack
     /// it.
-    pub(super) fn into_state(self) -> Result<KeyState, Fault> {
+    pub(crate) fn into_state(self) -> Result<KeyState, Fault> {
         self.state.map_err(|fault| match fault.kind {
             FaultKind::Tie => Fault { text: format!("lock {}: {}", self.key, fault.text), ..fault },
             _ => fault,

@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-pub(super) struct LockNames {
+pub(crate) struct LockNames {
     keys: BTreeSet<Key>,
     patterns: Vec<Vec<u8>>,
 }
 
 /// Splits the user's `names` into patterns and exact lock names. The function `key` validates each
 /// exact name. Only `*` makes a name a pattern, because a lock's name may contain `?`.
-pub(super) fn parse_names(
+pub(crate) fn parse_names(
     names: &[OsString],
     key: impl Fn(&OsStr) -> Result<Key, UserError>,
 ) -> Result<LockNames, UserError> {
@@ -34,21 +34,21 @@ pub(super) fn parse_names(
 }
 
 impl LockNames {
-    pub(super) fn has_patterns(&self) -> bool {
+    pub(crate) fn has_patterns(&self) -> bool {
         !self.patterns.is_empty()
     }
 
-    pub(super) fn may_name_several_locks(&self) -> bool {
+    pub(crate) fn may_name_several_locks(&self) -> bool {
         self.has_patterns() || self.keys.len() > 1
     }
 
     /// Returns a hash of the names and patterns that does not depend on their order.
-    pub(super) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         stable_hash(self.sorted_names().into_iter())
     }
 
     /// Quotes the names as the last arguments of a shell command that the user can paste.
-    pub(super) fn as_shell_arguments(&self) -> String {
+    pub(crate) fn as_shell_arguments(&self) -> String {
         let dashes =
             self.sorted_names().iter().any(|name| name.starts_with(b"-")).then(|| "--".to_owned());
         dashes
@@ -62,7 +62,7 @@ impl LockNames {
         self.keys.iter().map(Key::as_bytes).chain(self.patterns.iter().map(Vec::as_slice)).collect()
     }
 
-    pub(super) fn contains_exact_key(&self, key: &Key) -> bool {
+    pub(crate) fn contains_exact_key(&self, key: &Key) -> bool {
         self.keys.contains(key)
             || self
                 .keys
@@ -71,7 +71,7 @@ impl LockNames {
     }
 
     /// Returns the stored keys of the locks that the user named in the form `KEY:slot:1`.
-    pub(super) fn locks_named_as_first_slot(&self) -> Vec<Key> {
+    pub(crate) fn locks_named_as_first_slot(&self) -> Vec<Key> {
         self.keys
             .iter()
             .filter(|name| name.slot_number() == Some(1))
@@ -81,31 +81,31 @@ impl LockNames {
 
     /// Returns the lock's name as the user gave it, if the user gave exactly one name and no
     /// pattern.
-    pub(super) fn single_key(&self) -> Option<&Key> {
+    pub(crate) fn single_key(&self) -> Option<&Key> {
         self.keys.first().filter(|_| !self.may_name_several_locks())
     }
 }
 
 /// The locks that were found for the names and patterns that the user gave.
-pub(super) struct FoundLocks<'a> {
+pub(crate) struct FoundLocks<'a> {
     /// The keys of the locks and slots that were found, sorted by name.
-    pub(super) keys: Vec<Key>,
+    pub(crate) keys: Vec<Key>,
     /// A pattern that has matched no lock.
-    pub(super) unmatched: Option<&'a [u8]>,
+    pub(crate) unmatched: Option<&'a [u8]>,
     unreadable: Vec<Fault>,
 }
 
 impl FoundLocks<'_> {
     /// Returns an error if any of the found locks could not be read. Subcommands call this if they
     /// must not miss a slot in which a job could start.
-    pub(super) fn require_all_readable(mut self) -> Result<Self, Fault> {
+    pub(crate) fn require_all_readable(mut self) -> Result<Self, Fault> {
         self.unreadable.pop().map_or(Ok(self), Err)
     }
 
     /// Like [`Self::require_all_readable`], but accepts a tie, in which the servers disagree on who
     /// holds a slot. Subcommands that free slots call this. The slots to free have been used, so
     /// they are found even if another slot has a tie.
-    pub(super) fn require_readable_except_ties(mut self) -> Result<Self, Fault> {
+    pub(crate) fn require_readable_except_ties(mut self) -> Result<Self, Fault> {
         self.unreadable.retain(|fault| fault.kind != FaultKind::Tie);
         self.require_all_readable()
     }
@@ -114,7 +114,7 @@ impl FoundLocks<'_> {
 /// Finds the locks with the given exact names, and the locks that match the patterns. A lock with
 /// several slots is normally returned with all its slots. There are two exceptions: a single exact
 /// name returns only that key, and the name of a slot returns only that slot.
-pub(super) fn find_locks<'a>(
+pub(crate) fn find_locks<'a>(
     nodes: &mut Nodes,
     names: &'a LockNames,
     interrupt: &mut dyn Interrupt,
@@ -129,21 +129,21 @@ pub(super) fn find_locks<'a>(
     }
 }
 
-pub(super) fn unmatched_pattern_error(pattern: &[u8]) -> UserError {
+pub(crate) fn unmatched_pattern_error(pattern: &[u8]) -> UserError {
     usage_error(format!("no lock matches {}", quote(pattern)))
         .hint("redlock-run status lists the known locks")
 }
 
 /// The subject and the matching verb for a message about one or more jobs.
-pub(super) struct JobsSubjectAndVerb {
+pub(crate) struct JobsSubjectAndVerb {
     /// The subject of the sentence, such as `job backup` or `13 jobs`.
-    pub(super) subject: String,
+    pub(crate) subject: String,
     /// The verb that agrees with the subject: `is` or `are`.
-    pub(super) verb: &'static str,
+    pub(crate) verb: &'static str,
 }
 
 /// Names the only job among `keys`, or counts the jobs. All slots of a lock are one job.
-pub(super) fn describe_jobs<'a>(keys: impl Iterator<Item = &'a Key>) -> JobsSubjectAndVerb {
+pub(crate) fn describe_jobs<'a>(keys: impl Iterator<Item = &'a Key>) -> JobsSubjectAndVerb {
     match &*Vec::from_iter(keys.map(Key::without_slot).collect::<BTreeSet<_>>()) {
         [key] => JobsSubjectAndVerb { subject: format!("job {key}"), verb: "is" },
         all => JobsSubjectAndVerb { subject: format!("{} jobs", all.len()), verb: "are" },
@@ -151,7 +151,7 @@ pub(super) fn describe_jobs<'a>(keys: impl Iterator<Item = &'a Key>) -> JobsSubj
 }
 
 /// Like [`find_locks`], but even a single exact key stands for all slots of its lock.
-pub(super) fn find_locks_with_all_slots<'a>(
+pub(crate) fn find_locks_with_all_slots<'a>(
     nodes: &mut Nodes,
     names: &'a LockNames,
     signals: &mut dyn Interrupt,

@@ -2,7 +2,6 @@
 //! each `acquire` records its `--slots` value in the slot that it holds.
 
 use super::read_locks::{LockReadResult, read_locks};
-use super::redis_access::RedisAccess;
 use super::search::{list_held_slots, list_locks};
 use crate::client::{Denied, Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
@@ -11,6 +10,7 @@ use crate::key::{Key, Pattern, SideKey};
 use crate::lock::{LockSearchResult, filter_held_locks, filter_used_locks};
 use crate::protocol::{KeyState, RecordsToRead, RunsToRead};
 use crate::stored::{Holder, Occupant};
+use crate::subcommands::redis_access::RedisAccess;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
@@ -30,7 +30,7 @@ const PARTS_TO_READ_FOR_LAST_RUN: RecordsToRead<'static> =
 
 /// Selects which slots are included when the slots of a lock are counted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum SlotCounting {
+pub(crate) enum SlotCounting {
     /// Count as many slots as the `--slots` of the lock's newest run, but include every slot that
     /// is held now.
     Present,
@@ -39,12 +39,12 @@ pub(super) enum SlotCounting {
 }
 
 /// All slots of a set of locks, that is, every key under which one of their jobs may start.
-pub(super) struct AllSlots {
+pub(crate) struct AllSlots {
     /// The keys of the slots, including the unreadable ones. A slot that has never been used may be
     /// missing, if the only record of its existence is in an unreadable slot.
-    pub(super) keys: BTreeSet<Key>,
+    pub(crate) keys: BTreeSet<Key>,
     /// The errors for the individual slots that cannot be read at present.
-    pub(super) unreadable: Vec<Fault>,
+    pub(crate) unreadable: Vec<Fault>,
 }
 
 /// Whether one slot is held, and which run used it last. The number of slots of a lock is derived
@@ -105,7 +105,10 @@ fn read_usage_of_slots(
 /// Returns how many slots the lock `key` has. Returns `None` if the lock has only one slot, if
 /// `key` names a particular slot, or if the lookup fails. The number is only needed for a hint to
 /// the user, so the lookup may take at most half a second.
-pub(super) fn slot_count_if_several(redis: &mut RedisAccess, key: &Key) -> Option<u32> {
+pub(in crate::subcommands) fn slot_count_if_several(
+    redis: &mut RedisAccess,
+    key: &Key,
+) -> Option<u32> {
     let limit = BootTime::now() + Duration::from_millis(500);
     if *key != key.without_slot() {
         return None;
@@ -124,7 +127,7 @@ pub(super) fn slot_count_if_several(redis: &mut RedisAccess, key: &Key) -> Optio
 }
 
 /// How many slots each of the locks has.
-pub(super) fn count_slots_of_locks(
+pub(crate) fn count_slots_of_locks(
     nodes: &mut Nodes,
     locks: &[Key],
     counting: SlotCounting,
@@ -235,7 +238,7 @@ fn count_slots(slots: &[SlotUsage], counting: SlotCounting) -> u32 {
 /// Returns the keys in `exact` and `listed`, together with every slot in which a job of those locks
 /// may start. `exact` holds the keys that the user named. `listed` holds the result of a pattern
 /// search, which already includes the used slots of its locks.
-pub(super) fn expand_to_all_slots(
+pub(crate) fn expand_to_all_slots(
     nodes: &mut Nodes,
     exact: &BTreeSet<Key>,
     listed: BTreeSet<Key>,
@@ -294,7 +297,7 @@ fn used_slots_after_first(
 
 /// Returns the slots that are held now and belong to one of the locks in `keys`. Slots that are
 /// themselves in `keys` are left out.
-pub(super) fn other_held_slots(
+pub(crate) fn other_held_slots(
     nodes: &mut Nodes,
     keys: &BTreeSet<&Key>,
     interrupt: &mut dyn Interrupt,
@@ -339,7 +342,7 @@ fn scan_if_cheaper_than_probing(
 }
 
 /// Those of `locks` that no run holds or has left a record of.
-pub(super) fn locks_without_runs(
+pub(crate) fn locks_without_runs(
     nodes: &mut Nodes,
     locks: Vec<Key>,
     interrupt: &mut dyn Interrupt,

@@ -1,13 +1,14 @@
 //! `pause`: keeps jobs from starting, and waits until none of them runs.
 
-use super::names::{
+mod advice;
+
+use super::lookup::names::{
     FoundLocks, JobsSubjectAndVerb, LockNames, describe_jobs, find_locks_with_all_slots,
     parse_names, unmatched_pattern_error,
 };
-use super::odd_names::refuse_to_take_locks_named_by_urls;
-use super::pause_advice;
+use super::lookup::odd_names::refuse_to_take_locks_named_by_urls;
+use super::lookup::slots::{locks_without_runs, other_held_slots};
 use super::redis_access::RedisAccess;
-use super::slots::{locks_without_runs, other_held_slots};
 use crate::cli::PauseArgs;
 use crate::client::{Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
@@ -146,7 +147,7 @@ impl PauseCommand<'_> {
         let running = describe_running_jobs(&pausing);
         let advice = pausing
             .busy_locks()
-            .find_map(|(key, occupancy)| pause_advice::advice_after_timeout(key, occupancy));
+            .find_map(|(key, occupancy)| advice::advice_after_timeout(key, occupancy));
         if let Err(fault) = pausing.cancel_pause(&mut redis.nodes) {
             let line = format_hint(&format!(
                 "once it answers: redlock-run resume {}",
@@ -234,7 +235,7 @@ impl PauseCommand<'_> {
         }
         for (key, occupancy) in pausing.busy_locks() {
             if self.advised_locks.len() < MAX_JOBS_IN_MESSAGE
-                && let Some(advice) = pause_advice::advice_while_waiting(key, occupancy)
+                && let Some(advice) = advice::advice_while_waiting(key, occupancy)
                 && self.advised_locks.insert(key.clone())
             {
                 say(&advice);

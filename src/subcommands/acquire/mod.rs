@@ -1,11 +1,14 @@
 //! `acquire`: takes locks that span several steps of a script or CI job, and so outlive this
 //! process.
 
-use super::keep_alive::KeepAlive;
-use super::names::{FoundLocks, LockNames, find_locks, parse_names, unmatched_pattern_error};
-use super::odd_names::refuse_to_take_locks_named_by_urls;
+mod keep_alive;
+
+use super::lookup::names::{
+    FoundLocks, LockNames, find_locks, parse_names, unmatched_pattern_error,
+};
+use super::lookup::odd_names::refuse_to_take_locks_named_by_urls;
+use super::lookup::slots::slot_count_if_several;
 use super::redis_access::RedisAccess;
-use super::slots::slot_count_if_several;
 use super::stdout::write;
 use crate::cli::AcquireArgs;
 use crate::client::{Fault, Interrupted};
@@ -26,6 +29,7 @@ use crate::schedule::StartCondition;
 use crate::stderr::{self, flush, say};
 use crate::stored::{AcquiredLockSet, Holder, Token, parse_holder_token};
 use anyhow::{Context, Result};
+use keep_alive::KeepAlive;
 use std::os::fd::AsFd;
 use std::time::Duration;
 

@@ -1,0 +1,15 @@
+//! Finds and reads the locks that the arguments of a subcommand stand for.
+//!
+//! | module | job |
+//! |---|---|
+//! | `names` | tells exact names from patterns, and finds their locks |
+//! | `odd_names` | detects arguments that were probably not meant as names |
+//! | `search` | searches Redis for the locks that match patterns |
+//! | `slots` | finds and counts the slots of a lock |
+//! | `read_locks` | reads the state of many locks at once |
+
+pub(super) mod names;
+pub(super) mod odd_names;
+pub(super) mod read_locks;
+pub(super) mod search;
+pub(super) mod slots;
