@@ -3,20 +3,20 @@
 
 use super::command::{base_name, find_executable};
 use crate::escape::escape;
-use crate::exit_status::{UserError, usage_error};
+use crate::stderr::Message;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 /// Returns a warning if `command` gives dash code that contains `&>`. `program` is the base name of
 /// the command's first word, or of the program that this word launches.
-pub(super) fn background_job_warning(command: &[OsString], program: &str) -> Option<UserError> {
+pub(super) fn background_job_warning(command: &[OsString], program: &str) -> Option<Message> {
     let mut words = command.iter().skip_while(|word| base_name(word) != program);
     let shell = words.next()?;
     let is_at_risk = has_bash_redirection(shell_code_argument(words.map(|word| word.as_bytes()))?)
         && find_executable(shell).ok()?.canonicalize().ok()?.ends_with("dash");
     is_at_risk.then(|| {
         let shell = escape(shell.as_bytes());
-        usage_error(format!(
+        Message::new(format!(
             "warning: {shell} is dash, in which '&>' starts the job in the background, without the lock"
         ))
         .hint("write >FILE 2>&1 instead of &>FILE")

@@ -26,7 +26,7 @@ use crate::messages;
 use crate::protocol::{LockMode, Occupancy};
 use crate::run::{StderrAudience, WaitMessagePrinter, pid_of_holder_among_ancestors};
 use crate::schedule::StartCondition;
-use crate::stderr::{self, flush, say};
+use crate::stderr::{self, Message, flush, say};
 use crate::stored::{AcquiredLockSet, Holder, Token, parse_holder_token};
 use anyhow::{Context, Result};
 use keep_alive::KeepAlive;
@@ -269,8 +269,9 @@ fn report_unreleased_locks(left: &[Key], token: Token, names: &LockNames) {
         [first, .., last] => (format!("{} locks, from {first} to {last},", left.len()), "them"),
     };
     let line = format!("redlock-run release --token {token} {}", names.as_shell_arguments());
-    let hint = messages::format_hint(&format!("to free {them} once Redis answers: {line}"));
-    say(&format!("{locks} may stay until {}\n{hint}", messages::format_token_expiry(token)));
+    let fact = format!("{locks} may stay until {}", messages::format_token_expiry(token));
+    let hint = format!("to free {them} once Redis answers: {line}");
+    say(&Message::new(fact).hint(hint));
 }
 
 /// Tells the user which locks were taken. Prints nothing if the user named one lock and got exactly
@@ -304,9 +305,9 @@ fn report_taken_locks(
         token.slot().is_none().then(|| slot_count_if_several(redis, &keys[0])).flatten()
     {
         let pattern = shell_argument(&Pattern::text_for_prefix(keys[0].as_bytes()));
-        let hint = messages::format_hint(&format!(
-            "to hold them all: redlock-run acquire --ttl TIME --wait TIME {pattern}"
-        ));
-        say(&format!("lock {} has {count} slots, and only the first was taken\n{hint}", keys[0]));
+        let fact = format!("lock {} has {count} slots, and only the first was taken", keys[0]);
+        let hint =
+            format!("to hold them all: redlock-run acquire --ttl TIME --wait TIME {pattern}");
+        say(&Message::new(fact).hint(hint));
     }
 }

@@ -5,8 +5,8 @@ use crate::config::find_executable_in;
 use crate::crontab::{
     CrontabFormat, JobConversion, MAX_CRON_COMMAND_BYTES, ReasonToLeave, WrappedJob,
 };
-use crate::messages::format_hint;
 use crate::schedule::ExpressionError;
+use crate::stderr::Message;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -52,7 +52,8 @@ fn summary(jobs: &[(usize, JobConversion<'_>)]) -> String {
             count => format!("{count} jobs"),
         };
     let hint = "after the last conversion, put back the old line of each job that concerns its own host, such as log rotation or a watchdog";
-    format!("{wrapped} will now run on only one host\n{}\n{NEXT_STEPS}", format_hint(hint))
+    let message = Message::new(format!("{wrapped} will now run on only one host")).hint(hint);
+    format!("{message}\n{NEXT_STEPS}")
 }
 
 fn remarks_on(job: &JobConversion<'_>) -> Vec<LineRemark> {
@@ -75,10 +76,10 @@ fn remarks_on(job: &JobConversion<'_>) -> Vec<LineRemark> {
 }
 
 impl LineRemark {
-    fn describe(&self, format: CrontabFormat) -> String {
+    fn describe(&self, format: CrontabFormat) -> Message {
         let (fact, hint): (&str, &str) = match self {
             Self::AlreadyWrapped => {
-                return "unchanged, because redlock-run is already in use there".into();
+                return Message::new("unchanged, because redlock-run is already in use there");
             }
             Self::Left { why, hint } => (&format!("not converted, because {why}"), hint),
             Self::Pipe => (
@@ -102,7 +103,7 @@ impl LineRemark {
                 "set or extend PATH= above the jobs; command -v redlock-run shows which directory to add",
             ),
         };
-        format!("{fact}\n{}", format_hint(hint))
+        Message::new(fact).hint(hint)
     }
 }
 

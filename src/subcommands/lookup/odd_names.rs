@@ -10,9 +10,8 @@ use crate::escape::quote;
 use crate::exit_status::{UserError, usage_error};
 use crate::key::{Key, SideKey};
 use crate::lock::inspect;
-use crate::messages::format_hint;
 use crate::secrets::{is_redis_url, without_password};
-use crate::stderr::say;
+use crate::stderr::{Message, say};
 use crate::stored::Occupant;
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -132,7 +131,7 @@ fn has_password(url: &[u8]) -> bool {
 }
 
 fn warn_that_url_is_a_name(url: &[u8]) {
-    say(&format!("{}\n{}", url_as_name_message(url), format_hint(URL_NEEDS_OPTION_HINT)));
+    say(&Message::new(url_as_name_message(url)).hint(URL_NEEDS_OPTION_HINT));
 }
 
 fn url_as_name_message(url: &[u8]) -> String {

@@ -3,24 +3,27 @@
 
 use crate::duration::format_duration;
 use crate::key::Key;
-use crate::messages::{self, format_hint, key_as_shell_argument};
+use crate::messages::{self, key_as_shell_argument};
 use crate::protocol::Occupancy;
+use crate::stderr::Message;
 use crate::stored::{Occupant, parse_holder_token};
 
 /// Returns a message, with a hint, that explains why `pause` will wait long for this lock. Returns
 /// `None` if the holder is a job that ends by itself.
-pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<String> {
+pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<Message> {
     let hint_for_other_terminal = |why: &str, command: &str| {
-        format_hint(&format!(
+        format!(
             "{why}, type in another terminal while this pause waits: redlock-run {command} {}",
             key_as_shell_argument(key)
-        ))
+        )
     };
     match &occupancy.occupant {
-        Occupant::Run(run) if run.standby => Some(format!(
-            "lock {key} is held by a daemon, which will not finish by itself\n{}",
-            hint_for_other_terminal("to terminate it", "stop")
-        )),
+        Occupant::Run(run) if run.standby => Some(
+            Message::new(format!(
+                "lock {key} is held by a daemon, which will not finish by itself"
+            ))
+            .hint(hint_for_other_terminal("to terminate it", "stop")),
+        ),
         Occupant::Acquire(holder) if is_held_by_acquire(occupancy) => {
             // With `--keep-alive`, the key's expiry is only that of the present lease.
             let end = match (
@@ -31,13 +34,15 @@ pub(super) fn advice_while_waiting(key: &Key, occupancy: &Occupancy) -> Option<S
                 (None, Some(left)) => format!("expires in {}", format_duration(left)),
                 (None, None) => "never expires".to_owned(),
             };
-            Some(format!(
-                "lock {key} was taken with acquire and {end}, unless it is released earlier\n{}",
-                hint_for_other_terminal("if its owner is gone", "release --force")
-            ))
+            Some(
+                Message::new(format!(
+                    "lock {key} was taken with acquire and {end}, unless it is released earlier"
+                ))
+                .hint(hint_for_other_terminal("if its owner is gone", "release --force")),
+            )
         }
         _ => messages::no_expiry_hint(key, occupancy)
-            .map(|hint| format!("{}\n{hint}", messages::held_lock_message(key, occupancy))),
+            .map(|hint| Message::new(messages::held_lock_message(key, occupancy)).hint(hint)),
     }
 }
 

@@ -18,10 +18,10 @@ use crate::escape::escape;
 use crate::exit_status::{ExitStatus, ProgramExit};
 use crate::key::Key;
 use crate::lock::{PauseError, PauseInProgress, retry_on_temporary_fault};
-use crate::messages::{self, format_hint};
+use crate::messages;
 use crate::protocol::Occupancy;
 use crate::secrets::without_password;
-use crate::stderr::{self, say};
+use crate::stderr::{self, Message, say};
 use crate::stored::{Holder, Occupant};
 use anyhow::Result;
 use std::collections::BTreeSet;
@@ -149,11 +149,10 @@ impl PauseCommand<'_> {
             .busy_locks()
             .find_map(|(key, occupancy)| advice::advice_after_timeout(key, occupancy));
         if let Err(fault) = pausing.cancel_pause(&mut redis.nodes) {
-            let line = format_hint(&format!(
-                "once it answers: redlock-run resume {}",
-                self.names.as_shell_arguments()
-            ));
-            say(&format!("some jobs may stay paused: {}: {}\n{line}", fault.node, fault.text));
+            let fact = format!("some jobs may stay paused: {}: {}", fault.node, fault.text);
+            let hint =
+                format!("once it answers: redlock-run resume {}", self.names.as_shell_arguments());
+            say(&Message::new(fact).hint(hint));
         }
         match why {
             PauseError::Fault(fault) if fault.kind == FaultKind::Interrupted => {
@@ -161,13 +160,10 @@ impl PauseCommand<'_> {
             }
             PauseError::Fault(fault) => Err(fault.into()),
             PauseError::Busy => {
-                let advice = format_hint(advice.as_deref().unwrap_or("give a longer --wait"));
-                let other_lock = format_hint(
-                    "if that job waits for a lock whose holder needs a paused one, pause that lock too",
-                );
-                say(&format!(
-                    "this pause was cancelled: still waiting for {running}\n{advice}\n{other_lock}"
-                ));
+                let fact = format!("this pause was cancelled: still waiting for {running}");
+                let advice = advice.as_deref().unwrap_or("give a longer --wait");
+                let other_lock = "if that job waits for a lock whose holder needs a paused one, pause that lock too";
+                say(&Message::new(fact).hint(advice).hint(other_lock));
                 Ok(ExitStatus::Busy)
             }
         }
@@ -223,12 +219,9 @@ impl PauseCommand<'_> {
                 describe_running_jobs(pausing)
             ));
             if pausing.may_be_overtaken() {
-                say(
-                    "a running job may start again meanwhile: this user cannot use the wait queue of its lock",
-                );
-                say(&format_hint(
-                    "redlock-run check KEY names the ACL permissions that are missing",
-                ));
+                let fact = "a running job may start again meanwhile: this user cannot use the wait queue of its lock";
+                let hint = "redlock-run check KEY names the ACL permissions that are missing";
+                say(&Message::new(fact).hint(hint));
             }
         } else if stderr::can_rewrite_lines() {
             stderr::show_transient_line(&format!("waiting for {}", describe_running_jobs(pausing)));

@@ -5,9 +5,13 @@
 //! bounded queue that drops messages when full. The thread starts with the first message, so a
 //! silent run never has it.
 
+mod message;
+
 use crate::threads::spawn_with_signals_blocked;
+pub use message::Message;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{FileStat, fstat, stat};
+use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::sync::OnceLock;
@@ -40,9 +44,9 @@ pub fn describe_io_error(error: &std::io::Error) -> String {
     text.split(" (os error").next().unwrap_or(&text).to_lowercase()
 }
 
-/// Queues a message of one or more lines. Adds the prefix and a newline to each.
-pub fn say(text: &str) {
-    enqueue(prefixed_lines(text));
+/// Queues a text or a [`Message`]. Adds the prefix and a newline to each line.
+pub fn say(message: &(impl Display + ?Sized)) {
+    enqueue(prefixed_lines(&message.to_string()));
 }
 
 /// Like [`say`], for a process that must not start a thread yet. Drops the message unless standard
