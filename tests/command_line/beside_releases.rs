@@ -180,13 +180,40 @@ fn an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it() {
     }
 }
 
-#[test]
-fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has_a_mark() {
-    let releases = releases();
-    let has_pause = |old: &&Release| {
+/// The releases that have the subcommand `pause`.
+fn with_pause() -> Vec<Release> {
+    let has_pause = |old: &Release| {
         Run::of(&old.program, ["pause", "--help"]).finish().any_output().code() == Some(0)
     };
-    for old in releases.iter().filter(has_pause) {
+    releases().into_iter().filter(has_pause).collect()
+}
+
+#[test]
+fn old_and_new_pauses_extend_and_lift_each_other() {
+    for old in with_pause() {
+        let server = Server::start();
+        let run = |program: &Path, line: &str| {
+            Run::of(program, line.split(' ')).env("REDLOCK_RUN_URL", server.url()).finish()
+        };
+        let (old, new): (&Path, &Path) = (&old.program, program().as_ref());
+        for (first, second) in [(old, new), (new, old)] {
+            for (program, hours, expected) in [(first, 2, 2), (second, 1, 2), (second, 3, 3)] {
+                run(program, &format!("pause --for {hours}h job")).any_output().expect_status(0);
+                let minutes = server.redis.pttl(KEY) / 60_000;
+                assert!((expected * 60 - 2..=expected * 60).contains(&minutes), "{minutes}");
+            }
+            run(first, "resume job").stderr_contains("resumed").expect_status(0);
+            assert!(!server.redis.exists(KEY));
+        }
+        run(old, "pause --for 2d --note audit job").any_output().expect_status(0);
+        run(new, "pause --note deploy job").stderr_contains("(audit)").expect_status(0);
+        run(old, "resume job").stderr_contains("(audit)").expect_status(0);
+    }
+}
+
+#[test]
+fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has_a_mark() {
+    for old in with_pause() {
         let server = Server::start();
         let run = |args: &[&str]| {
             Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish()

@@ -85,6 +85,50 @@ fn it_waits_for_a_running_job_and_its_length_counts_from_the_end_of_that() {
 }
 
 #[test]
+fn a_second_pause_names_the_first_and_the_longer_one_stays_the_holder() {
+    for count in [1, 3] {
+        let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
+        let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+        let run_as = |user, line: &str| {
+            let run = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", &urls);
+            run.env("LOGNAME", user).finish()
+        };
+        for (length, user, note) in [("1h", "auditor", "(audit)"), ("3d", "ci", "(deploy)")] {
+            let first = run_as("auditor", "pause --for 2d --note audit charge");
+            first.check(!first.stderr_text().contains("already"), "no other pause");
+            first.any_output().expect_status(0);
+            let second = run_as("ci", &format!("pause --for {length} --note deploy charge mail"));
+            let says_longer = second.stderr_text().contains("longer pause");
+            second.check(says_longer == (user == "auditor"), "which pause is longer");
+            second
+                .stderr_contains("job 'charge' is already paused by auditor@")
+                .stderr_contains("(audit)")
+                .stderr_contains("resume will lift that pause too")
+                .expect_status(0);
+            run_as("ci", "resume charge")
+                .stderr_contains(&format!("paused by {user}@"))
+                .stderr_contains(note)
+                .expect_status(0);
+            run_as("ci", "resume mail").stderr_contains("(deploy)").expect_status(0);
+        }
+    }
+}
+
+#[test]
+fn a_pause_that_has_ended_during_the_wait_is_not_named() {
+    let server = Server::start();
+    succeed(&server, "pause other");
+    let job = holding(&server, &[]);
+    let mut pause = Run::on(&server, ["pause", KEY, "other"]).spawn();
+    pause.wait_for_stderr("waiting for job");
+    server.redis.send(&["PEXPIRE", "other", "0"]);
+    job.signal(SIGTERM);
+    let outcome = pause.finish();
+    outcome.check(!outcome.stderr_text().contains("already"), "no other pause");
+    outcome.any_output().expect_status(0);
+}
+
+#[test]
 fn pausing_again_lengthens_and_never_shortens() {
     let server = Server::start();
     succeed(&server, "pause --for 2h --note weekend job");

@@ -17,14 +17,14 @@ use crate::duration::format_duration;
 use crate::escape::escape;
 use crate::exit_status::{ExitStatus, ProgramExit};
 use crate::key::Key;
-use crate::lock::{PauseError, PauseInProgress, retry_on_temporary_fault};
+use crate::lock::{OtherPause, PauseError, PauseInProgress, retry_on_temporary_fault};
 use crate::messages;
 use crate::protocol::Occupancy;
 use crate::secrets::without_password;
 use crate::stderr::{self, Message, say};
 use crate::stored::{Holder, Occupant};
 use anyhow::Result;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 /// How long `pause` waits for running jobs if `--wait` is not given. The wait is limited because it
@@ -254,6 +254,7 @@ impl PauseCommand<'_> {
                 "warning: no run of {first}{others} is known; check the spelling, unless the job is new or leaves no records"
             ));
         }
+        report_other_pauses(pausing);
         let Some(length) = pausing.shortest_remaining_pause() else { return };
         let unknown = if self.names.has_patterns() {
             "; patterns do not match jobs that have never run"
@@ -269,6 +270,21 @@ impl PauseCommand<'_> {
             let JobsSubjectAndVerb { subject, verb } = Self::describe_paused_jobs(pausing);
             say(&format!("{subject} {verb} paused until {until}, and no {job} runs{unknown}"));
         }
+    }
+}
+
+/// Says which jobs were already paused and by whom, because `resume` cannot tell pauses apart.
+fn report_other_pauses(pausing: &PauseInProgress) {
+    let mut pauses: BTreeMap<_, Vec<&Key>> = BTreeMap::new();
+    for OtherPause { key, holder, is_longer } in pausing.other_pauses() {
+        pauses.entry((messages::describe_pause_holder(holder), is_longer)).or_default().push(key);
+    }
+    for ((who, is_longer), keys) in pauses {
+        let JobsSubjectAndVerb { subject, verb } = describe_jobs(keys.into_iter());
+        let kept = if is_longer { ", whose longer pause keeps its holder and note" } else { "" };
+        say(&format!(
+            "{subject} {verb} already paused by {who}{kept}; resume will lift that pause too"
+        ));
     }
 }
 
