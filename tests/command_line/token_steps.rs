@@ -83,3 +83,27 @@ fn a_step_with_a_longer_ttl_extends_the_lock() {
         run(&servers, &format!("release --token {token} {key}")).finish().expect_status(0);
     }
 }
+
+#[test]
+fn inside_a_step_the_variable_still_works_as_the_token() {
+    for count in [1, 3] {
+        let servers: Vec<_> = (0..count).map(|_| Server::start()).collect();
+        let [a, b] = ["a", "b"].map(|key| acquire(&servers, key));
+        let in_a = format!("--token {a} -k a");
+        let in_both = format!("{in_a} redlock-run --token {b} -k b");
+        let inside = |step: &str, subcommand: &str, rest: &str| {
+            let script = format!("redlock-run {subcommand} --token \"$REDLOCK_RUN_HELD\" {rest}");
+            run(&servers, &format!("{step} -c {}", script.replace(' ', "\t"))).finish()
+        };
+        for (step, key) in [(&in_a, "a"), (&in_both, "a"), (&in_both, "b")] {
+            inside(step, "", &format!("-k {key} echo ran")).stdout("ran\n").expect_status(0);
+        }
+        for rest in ["-k b echo ran", "-k free echo ran"] {
+            inside(&in_a, "", rest).stderr_contains("not held with this token").expect_status(79);
+        }
+        inside("-k c", "", "-k c true").stderr_contains("not a token").expect_status(64);
+        inside(&in_both, "release", "a").stderr_contains("several tokens").expect_status(64);
+        inside(&in_a, "release", "a").expect_status(0);
+        run(&servers, "-n -k a true").finish().expect_status(0);
+    }
+}

@@ -65,7 +65,7 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<ProgramExit> {
         timing: LeaseTiming::new(lease, None),
         holder: Holder { keep_alive: keep_alive.is_some(), lasts: Some(ttl), ..holder },
         outer_runs: config::outer_runs().without_joining(),
-        required_outer_token: None,
+        required_outer_tokens: Vec::new(),
         condition: newest.map(StartCondition::Newest),
         wait_limit,
     };
