@@ -211,3 +211,22 @@ fn different_keys_are_independent_locks() {
     Run::on(&server, ["-n", "--key", "other", "true"]).finish().expect_status(0);
     assert!(server.redis.exists(KEY));
 }
+
+#[test]
+fn an_unconfirmed_release_names_no_time_if_the_lock_may_have_other_holders() {
+    for option in ["--token $(redlock-run acquire --ttl 1h job)", "--shared"] {
+        let server = Server::start();
+        let gate = Gate::new(&server);
+        let line = format!("exec redlock-run {option} --ttl 60s -k job -c \"$0\"");
+        let script = format!("echo $$; {}", gate.wait());
+        let shell = Run::of("sh", ["-c", &line, &script]);
+        let mut run = shell.env("REDLOCK_RUN_URL", server.url()).spawn();
+        run.job();
+        server.pause();
+        gate.open();
+        run.finish()
+            .stdout(run.stdout_so_far())
+            .stderr_contains("; the lock may stay until it expires\n")
+            .expect_status(0);
+    }
+}
