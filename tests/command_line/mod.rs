@@ -79,6 +79,8 @@ mod status_waiters;
 mod stderr_trouble;
 /// Runs under the token of `acquire`, and what a CI log says about them.
 mod steps;
+/// A command after a subcommand's `--`.
+mod stray_commands;
 /// A step with `--token` is judged by its token.
 mod token_steps;
 /// The forms and precedence of Redis addresses.

@@ -8,9 +8,10 @@ use super::lookup::names::{
 };
 use super::lookup::odd_names::refuse_to_take_locks_named_by_urls;
 use super::lookup::slots::slot_count_if_several;
+use super::lookup::stray_command;
 use super::redis_access::RedisAccess;
 use super::stdout::write;
-use crate::cli::AcquireArgs;
+use crate::cli::{AcquireArgs, StrayCommand};
 use crate::client::{Fault, Interrupted};
 use crate::clock::BootTime;
 use crate::config;
@@ -40,6 +41,12 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<ProgramExit> {
     let wait_limit = config::wait_limit_from_options(args.nonblock, args.wait.as_deref(), None)?;
     let note = config::note_from_option_or_env(args.note.as_deref());
     let names = parse_names(&args.keys, config::parse_key_or_slot)?;
+    if let Some(command) = &args.stray_command
+        && names.may_name_several_locks()
+        && allows_only_one_lock(args, wait_limit)
+    {
+        return Err(command.error().into());
+    }
     if names.may_name_several_locks() && wait_limit == WaitLimit::Forever {
         let fact = "waiting for several locks without a time limit could deadlock with a job that needs two of them";
         return Err(usage_error(fact).hint("add --wait TIME, or --nonblock").into());
@@ -71,8 +78,18 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<ProgramExit> {
     };
     RedisAccess::run(&args.server, |mut redis| {
         refuse_to_take_locks_named_by_urls(&args.keys, &mut redis.nodes)?;
-        take_locks(redis, &names, options, keep_alive)
+        take_locks(redis, &names, args.stray_command.as_ref(), options, keep_alive)
     })
+}
+
+/// Whether the options rule out several locks. An error about that would mislead a user whose
+/// further names are a command.
+fn allows_only_one_lock(args: &AcquireArgs, wait_limit: WaitLimit) -> bool {
+    wait_limit == WaitLimit::Forever
+        || args.keep_alive
+        || args.pid.is_some()
+        || args.newest.is_some()
+        || args.slots.is_some()
 }
 
 /// Returns the number of slots among which `acquire` chooses one. The result is 1 if the user named
@@ -132,9 +149,36 @@ fn print_wait_progress(
     }
 }
 
+/// Looks the names up in Redis, and subtracts the time that this takes from `wait_limit`.
+fn find_locks_to_take(
+    redis: &mut RedisAccess,
+    names: &LockNames,
+    command: Option<&StrayCommand>,
+    wait_limit: &mut WaitLimit,
+) -> Result<Vec<Key>> {
+    let retry_for = if let WaitLimit::Limit(wait) = *wait_limit { wait } else { Duration::ZERO };
+    let until = BootTime::now() + retry_for;
+    let refusal =
+        redis.retrying(until, |nodes, signals| stray_command::refusal(command, nodes, signals))?;
+    if let Some(error) = refusal {
+        return Err(error.into());
+    }
+    let FoundLocks { keys, unmatched, .. } = redis.retrying(until, |nodes, signals| {
+        find_locks(nodes, names, signals)?.require_all_readable()
+    })?;
+    if let Some(pattern) = unmatched {
+        return Err(unmatched_pattern_error(pattern).into());
+    }
+    if let WaitLimit::Limit(wait) = wait_limit {
+        *wait = until.saturating_duration_since(BootTime::now());
+    }
+    Ok(keys)
+}
+
 fn take_locks(
     mut redis: RedisAccess,
     names: &LockNames,
+    command: Option<&StrayCommand>,
     mut options: LockOptions,
     keep_alive: Option<KeepAlive>,
 ) -> Result<ExitStatus> {
@@ -146,21 +190,10 @@ fn take_locks(
     let audience =
         if stderr::is_ci_log() { StderrAudience::CiLog } else { StderrAudience::Unknown };
     let mut printer = WaitMessagePrinter::new(audience, options.wait_limit);
-    let retry_for =
-        if let WaitLimit::Limit(wait) = options.wait_limit { wait } else { Duration::ZERO };
-    let until = BootTime::now() + retry_for;
-    let FoundLocks { keys, unmatched, .. } = redis.retrying(until, |nodes, signals| {
-        find_locks(nodes, names, signals)?.require_all_readable()
-    })?;
-    if let WaitLimit::Limit(wait) = &mut options.wait_limit {
-        *wait = until.saturating_duration_since(BootTime::now());
-    }
+    let keys = find_locks_to_take(&mut redis, names, command, &mut options.wait_limit)?;
     options.holder.batch = names
         .may_name_several_locks()
         .then(|| AcquiredLockSet { names: names.hash(), locks: keys.len() });
-    if let Some(pattern) = unmatched {
-        return Err(unmatched_pattern_error(pattern).into());
-    }
     let count = options.slot_plan.count.unwrap_or(1);
     options.holder.slots = u32::try_from(count).ok().filter(|count| *count > 1);
     let mut announced_key = None;

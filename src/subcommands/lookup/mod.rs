@@ -3,7 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `names` | tells exact names from patterns, and finds their locks |
-//! | `odd_names` | detects arguments that were probably not meant as names |
+//! | `odd_names`, `stray_command` | refuse a Redis URL, or a command, in the place of a name |
 //! | `search` | searches Redis for the locks that match patterns |
 //! | `slots` | finds and counts the slots of a lock |
 //! | `read_locks` | reads the state of many locks at once |
@@ -13,3 +13,4 @@ pub(super) mod odd_names;
 pub(super) mod read_locks;
 pub(super) mod search;
 pub(super) mod slots;
+pub(super) mod stray_command;

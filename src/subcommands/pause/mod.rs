@@ -8,8 +8,9 @@ use super::lookup::names::{
 };
 use super::lookup::odd_names::refuse_to_take_locks_named_by_urls;
 use super::lookup::slots::{locks_without_runs, other_held_slots};
+use super::lookup::stray_command;
 use super::redis_access::RedisAccess;
-use crate::cli::PauseArgs;
+use crate::cli::{PauseArgs, StrayCommand};
 use crate::client::{Fault, FaultKind, Interrupt, Nodes};
 use crate::clock::BootTime;
 use crate::config;
@@ -52,29 +53,12 @@ pub(super) fn pause(args: &PauseArgs) -> Result<ProgramExit> {
     let outer_runs = config::outer_runs();
     RedisAccess::run(&args.server, |mut redis| {
         refuse_to_take_locks_named_by_urls(&args.keys, &mut redis.nodes)?;
-        let find = |nodes: &mut Nodes, signals: &mut dyn Interrupt| {
-            find_locks_with_all_slots(nodes, &names, signals)?.require_all_readable()
-        };
-        let mut found = redis.retrying(until.min(BootTime::now() + OUTAGE_NOTICE_DELAY), find);
-        if let Err(fault) = &found
-            && fault.kind.is_temporary()
-            && BootTime::now() < until
-        {
-            let consequence = format!("; trying again for up to {}", format_duration(wait));
-            say(&messages::fault_message_with_consequence(fault, redis.default_url, &consequence));
-            found = redis.retrying(until, find);
-        }
-        let keys = match found {
-            Err(fault) if fault.kind == FaultKind::Interrupted => return Ok(report_interrupted()),
-            Ok(FoundLocks { unmatched: Some(pattern), .. }) => {
-                return Err(unmatched_pattern_error(pattern).into());
-            }
-            found => found?.keys,
-        };
-        let unknown = match names_without_known_runs(&mut redis, &names, &keys, until) {
-            Err(fault) if fault.kind == FaultKind::Interrupted => return Ok(report_interrupted()),
-            unknown => unknown?,
-        };
+        let command = args.stray_command.as_ref();
+        let LocksToPause { keys, unknown } =
+            match find_locks_to_pause(&mut redis, &names, command, wait, until) {
+                Err(error) if is_interruption(&error) => return Ok(report_interrupted()),
+                found => found?,
+            };
         let given = keys
             .iter()
             .flat_map(|key| (1..=slots).map(|number| key.without_slot().key_of_slot(number)));
@@ -94,6 +78,47 @@ pub(super) fn pause(args: &PauseArgs) -> Result<ProgramExit> {
         }
         .pause(&mut redis, pausing, until)
     })
+}
+
+struct LocksToPause {
+    keys: Vec<Key>,
+    /// Those of `keys` that may be typing errors.
+    unknown: Vec<Key>,
+}
+
+/// Looks the names up in Redis. During an outage it tries again for the time `wait`, which ends at
+/// `until`.
+fn find_locks_to_pause(
+    redis: &mut RedisAccess,
+    names: &LockNames,
+    command: Option<&StrayCommand>,
+    wait: Duration,
+    until: BootTime,
+) -> Result<LocksToPause> {
+    let find = |nodes: &mut Nodes, signals: &mut dyn Interrupt| {
+        find_locks_with_all_slots(nodes, names, signals)?.require_all_readable()
+    };
+    let mut found = redis.retrying(until.min(BootTime::now() + OUTAGE_NOTICE_DELAY), find);
+    if let Err(fault) = &found
+        && fault.kind.is_temporary()
+        && BootTime::now() < until
+    {
+        let consequence = format!("; trying again for up to {}", format_duration(wait));
+        say(&messages::fault_message_with_consequence(fault, redis.default_url, &consequence));
+        found = redis.retrying(until, find);
+    }
+    let FoundLocks { keys, unmatched, .. } = found?;
+    let refusal =
+        redis.retrying(until, |nodes, signals| stray_command::refusal(command, nodes, signals))?;
+    if let Some(error) = refusal.or_else(|| unmatched.map(unmatched_pattern_error)) {
+        return Err(error.into());
+    }
+    let unknown = names_without_known_runs(redis, names, &keys, until)?;
+    Ok(LocksToPause { keys, unknown })
+}
+
+fn is_interruption(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Fault>().is_some_and(|fault| fault.kind == FaultKind::Interrupted)
 }
 
 /// Returns the locks that the user named exactly, but for which Redis has no recorded run and no
