@@ -31,7 +31,7 @@ impl Membership {
     /// Whether the node knows a master with hash slots. A server that was removed from its cluster
     /// knows none.
     pub(super) fn has_hash_slots(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.masters_with_slots().next().is_some())
+        self.cluster().is_some_and(Cluster::has_hash_slots)
     }
 
     pub(super) fn may_have_left_a_cluster(&self) -> bool {

@@ -34,6 +34,17 @@ pub struct HashSlotMoves {
     has_new_epoch: bool,
 }
 
+/// Makes the next request go to another server, and returns the fault for the present one. A search
+/// of a server that has left its cluster would find no lock, and so would report that all is well.
+fn leave_server_without_slots(nodes: &mut Nodes, index: usize) -> Fault {
+    let connection = &mut nodes.nodes[index].connection;
+    let node = connection.location.endpoint().to_string();
+    connection.location.switch_to_next_fallback();
+    connection.close();
+    let fault = Fault::new(FaultKind::CannotServe, "this server knows no master with hash slots");
+    Fault { node, ..fault.with_hint("if it has left its cluster, replace it in the URL") }
+}
+
 impl ClusterLayout {
     /// Asks the cluster of the node at `index` for its layout. Returns `None` if that node is a
     /// single server. Every master is asked, because the other servers learn late that a hash slot
@@ -46,6 +57,9 @@ impl ClusterLayout {
         let Some(cluster) = query_cluster_of_node(nodes, index, BootTime::NEVER, interrupt)? else {
             return Ok(None);
         };
+        if !cluster.has_hash_slots() {
+            return Err(leave_server_without_slots(nodes, index));
+        }
         let hosts = PreferredHosts::query(nodes, index, interrupt)?;
         let mut by_name = false;
         loop {

@@ -37,8 +37,17 @@ impl RedisAccess<'_> {
         args: &ServerArgs,
         subcommand: impl FnOnce(RedisAccess) -> Result<ExitStatus>,
     ) -> Result<ProgramExit> {
-        let (mut nodes, config::ServerWarnings { default_url, .. }) =
-            config::configured_nodes(args)?;
+        let (nodes, setup) = config::configured_nodes(args)?;
+        Self::run_on(nodes, &setup, subcommand)
+    }
+
+    /// Like [`Self::run`], for a subcommand that has read the settings already.
+    pub(super) fn run_on(
+        mut nodes: Nodes,
+        setup: &config::ServerSetup,
+        subcommand: impl FnOnce(RedisAccess) -> Result<ExitStatus>,
+    ) -> Result<ProgramExit> {
+        let default_url = setup.default_url;
         let (read, write) = UnixStream::pair().context("cannot create a socket")?;
         let signals = [SIGHUP, SIGINT, SIGQUIT, SIGTERM]
             .into_iter()

@@ -4,40 +4,17 @@
 //! before the others do. If its view is missed, the old master grants locks that the new one lacks.
 //! But a Sentinel that hangs adds the whole wait to every look-up, and so to renewals too.
 
-use super::census::AgreeingViews;
-use super::view::{SentinelInstance, SentinelView, ViewRequest};
-use crate::client::address::{Address, Endpoint};
-use crate::client::answers::Answers;
-use crate::client::connection::{ConnectionSettings, Timeouts};
+use super::Sentinels;
+use super::census::{AgreeingViews, PeerRole};
+use super::peers::{PeerClient, PeerRound};
+use super::view::{SentinelAnswers, SentinelView, ViewRequest, view_at};
+use crate::client::address::Address;
 use crate::client::fault::Fault;
 use crate::client::interrupt::NoInterrupt;
 use crate::client::nodes::Nodes;
 use crate::client::round::{RequestRound, wait_for_any_client};
 use crate::clock::BootTime;
 use std::time::Duration;
-
-/// The Sentinels that the user has named.
-pub struct Sentinels {
-    /// The master's name in the Sentinels' configuration.
-    pub master: String,
-    pub nodes: Vec<ConnectionSettings>,
-    pub timeouts: Timeouts,
-}
-
-pub(super) type SentinelAnswers = Answers<Option<SentinelView>>;
-
-/// A client for the *peers*, which are the other Sentinels that one named Sentinel lists.
-pub(super) struct PeerClient {
-    endpoints: Vec<Endpoint>,
-    nodes: Nodes,
-}
-
-struct PeerRound<'a> {
-    /// The view of the named Sentinel that has listed the peers.
-    listed_by: SentinelView,
-    client: PeerClient,
-    round: RequestRound<ViewRequest<'a>>,
-}
 
 pub(super) struct Survey<'a> {
     sentinels: &'a Sentinels,
@@ -67,24 +44,37 @@ impl<'a> Survey<'a> {
         Self { sentinels, request, named, named_round, cached_peers, peers: None }
     }
 
-    /// Waits for the Sentinels beyond the majority.
+    /// Asks the peers, and waits for the Sentinels beyond the majority.
     ///
-    /// | what the answers show so far | the peers are asked | the wait ends |
+    /// | what the answers show so far | whose answers are awaited | the wait ends |
     /// |---|---|---|
-    /// | A replica seems dead to too few Sentinels. | yes | when the requests time out |
-    /// | A replica that answers is exempt. | yes | after `time_to_object` |
-    /// | anything else | no | after `time_to_object` |
+    /// | A replica seems dead to too few Sentinels. | all | when the requests time out |
+    /// | A replica that answers is exempt. | all | after `time_to_object` |
+    /// | anything else | all but peers that are listed as down | after `time_to_object` |
     pub(super) fn await_objections(&mut self, time_to_object: Duration) {
         let deadline = BootTime::now() + time_to_object;
-        while let Some(census) = self.census().filter(|_| !self.lacks_unannounced_replicas()) {
+        while let Some(census) = self.census()
+            && !self.lacks_unannounced_replicas()
+        {
             let is_in_doubt = census.more_views_could_show_dead_replica();
-            let needs_peers = is_in_doubt || census.exempts_live_replica();
-            if needs_peers && self.has_unasked_peers() {
+            let until = if is_in_doubt { BootTime::NEVER } else { deadline };
+            if self.has_unasked_peers() {
                 self.ask_peers();
-            } else if !self.receive_more(if is_in_doubt { BootTime::NEVER } else { deadline }) {
+            } else if !self.misses_an_answer(&census) || !self.receive_more(until) {
                 break;
             }
         }
+    }
+
+    /// Whether an answer is missing that is worth a wait. A Sentinel that is long gone stays listed
+    /// for ever, and must not delay every run.
+    fn misses_an_answer(&self, census: &AgreeingViews) -> bool {
+        let mut pending = self.peers.iter().flat_map(PeerRound::pending);
+        !self.named_round.is_complete()
+            || pending.any(|peer| match census.peer_role() {
+                PeerRole::Voters => true,
+                PeerRole::Witnesses => !peer.is_down() && !census.has_named_view_of(peer),
+            })
     }
 
     /// Waits until every Sentinel has answered or failed.
@@ -106,8 +96,18 @@ impl<'a> Survey<'a> {
 
     /// Combines the views so far. Returns `None` unless most named Sentinels agree on a master.
     pub(super) fn census(&self) -> Option<AgreeingViews<'_>> {
-        let of_peers = self.peers.as_ref().map(PeerRound::views).unwrap_or_default();
-        Some(agreeing_views(&self.named_round.answers)?.with_peers(of_peers))
+        let named = &self.named_round.answers;
+        let of_peers = self.peers.as_ref().map(|peers| peers.views(named)).unwrap_or_default();
+        Some(agreeing_views(named)?.with_peers(of_peers))
+    }
+
+    /// Returns the address of the Sentinel that has given `view`.
+    pub(super) fn address_of(&self, view: &SentinelView) -> Option<&Address> {
+        if let Some(index) = index_of(&self.named_round.answers, view) {
+            return Some(self.named.address(index));
+        }
+        let peers = self.peers.as_ref()?;
+        Some(peers.client.nodes.address(index_of(&peers.round.answers, view)?))
     }
 
     /// Returns why Sentinels have not answered, once for each address.
@@ -122,8 +122,15 @@ impl<'a> Survey<'a> {
 
     /// Gives up on the missing answers, and returns those of the named Sentinels.
     pub(super) fn finish(self) -> SentinelAnswers {
+        let role = self.census().map(|census| census.peer_role());
         if let Some(mut peers) = self.peers {
-            peers.client.nodes.close_pending_connections(&peers.round);
+            match role {
+                // Each renewal asks again while a replica is exempt.
+                Some(PeerRole::Voters) => {
+                    peers.client.nodes.close_pending_connections(&peers.round)
+                }
+                Some(PeerRole::Witnesses) | None => peers.client.nodes.close_connections(),
+            }
             *self.cached_peers = Some(peers.client);
         }
         self.named.close_pending_connections(&self.named_round);
@@ -140,22 +147,9 @@ impl<'a> Survey<'a> {
         let answers = &self.named_round.answers;
         let Some(census) = agreeing_views(answers) else { return };
         let listed_by = census.view_with_most_peers();
-        let is_its_index = |index: &usize| {
-            view_at(answers, *index).is_some_and(|view| std::ptr::eq(view, listed_by))
-        };
-        let index = (0..answers.len()).find(is_its_index).unwrap_or_default();
-        let endpoints: Vec<_> =
-            listed_by.peers.iter().filter_map(SentinelInstance::address).collect();
-        let cached = self.cached_peers.take().filter(|client| client.endpoints == endpoints);
-        let mut client =
-            cached.unwrap_or_else(|| PeerClient::new(self.sentinels, index, endpoints));
-        // If a firewall blocks the peers, time must remain to connect to the master.
-        let limit = BootTime::now() + self.sentinels.timeouts.connect / 2;
-        let round = client.nodes.start_round(self.request, limit);
-        let mut peers = PeerRound { listed_by: listed_by.clone(), client, round };
-        // This starts the look-ups of host names, without which there would be nothing to poll.
-        peers.client.nodes.collect_answers(&mut peers.round);
-        self.peers = Some(peers);
+        let model = &self.sentinels.nodes[index_of(answers, listed_by).unwrap_or_default()];
+        let cached = self.cached_peers.take();
+        self.peers = Some(PeerRound::start(self.sentinels, model, listed_by, self.request, cached));
     }
 
     /// Waits until the connection to a named Sentinel or a peer makes progress. Returns false if no
@@ -175,40 +169,9 @@ impl<'a> Survey<'a> {
     }
 }
 
-impl PeerClient {
-    /// Creates a client with the login and the TLS settings of the named Sentinel at `index`.
-    fn new(sentinels: &Sentinels, index: usize, endpoints: Vec<Endpoint>) -> Self {
-        let model = &sentinels.nodes[index];
-        let access = |endpoint: &Endpoint| ConnectionSettings {
-            address: Address { endpoint: endpoint.clone(), ..model.address.clone() },
-            tls: model.tls.as_ref().map(|tls| tls.also_accepting_host_of(&model.address.endpoint)),
-            ..model.clone()
-        };
-        Self {
-            nodes: Nodes::new(endpoints.iter().map(access).collect(), sentinels.timeouts),
-            endpoints,
-        }
-    }
-}
-
-impl PeerRound<'_> {
-    /// Returns the views of the peers, and that of the Sentinel which has listed them.
-    ///
-    /// A peer's address may lead to a different Sentinel, even to the listing one again. A Sentinel
-    /// never lists itself among its peers. So if a reply lists the peer that we meant to ask, the
-    /// reply comes from a different Sentinel and is dropped.
-    fn views(&self) -> Vec<&SentinelView> {
-        let genuine = |(index, peer)| {
-            view_at(&self.round.answers, index)
-                .filter(|view| !view.peers.iter().any(|other| other.is_same_server(peer)))
-        };
-        let of_peers = self.listed_by.peers.iter().enumerate().filter_map(genuine);
-        of_peers.chain([&self.listed_by]).collect()
-    }
-}
-
-fn view_at(answers: &SentinelAnswers, index: usize) -> Option<&SentinelView> {
-    answers.get(index)?.as_ref()?.as_ref().ok()?.reply.as_ref()
+fn index_of(answers: &SentinelAnswers, view: &SentinelView) -> Option<usize> {
+    (0..answers.len())
+        .find(|index| view_at(answers, *index).is_some_and(|it| std::ptr::eq(it, view)))
 }
 
 fn agreeing_views(answers: &SentinelAnswers) -> Option<AgreeingViews<'_>> {

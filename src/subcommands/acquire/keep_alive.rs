@@ -33,7 +33,11 @@ impl KeepAlive {
     /// Prepares the renewals that `--keep-alive` or `--pid` asks for, or returns `None` if neither
     /// option is given. With either option, this function forks and returns only in the background
     /// process. No other thread may exist when it is called.
-    pub(super) fn prepare(args: &AcquireArgs, names: &LockNames) -> Result<Option<Self>> {
+    pub(super) fn prepare(
+        args: &AcquireArgs,
+        names: &LockNames,
+        default_ttl: &config::DefaultTtl,
+    ) -> Result<Option<Self>> {
         let option = match args.pid {
             Some(_) => "--pid",
             None if args.keep_alive => "--keep-alive",
@@ -41,7 +45,7 @@ impl KeepAlive {
         };
         let owner = args.pid.as_deref().map(watch_owner_process).transpose()?;
         check_keep_alive_is_possible(option, names)?;
-        let lease = config::ttl_from_option_or_env(None)?;
+        let lease = default_ttl.parse()?;
         let background = BackgroundProcess::fork().context("cannot fork")?;
         let owner_exit = owner
             .as_ref()

@@ -58,7 +58,8 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<ProgramExit> {
             .into());
     }
     let count = slot_count_to_choose_from(args, &names)?;
-    let keep_alive = KeepAlive::prepare(args, &names)?;
+    let (nodes, setup) = config::configured_nodes(&args.server)?;
+    let keep_alive = KeepAlive::prepare(args, &names, &setup.default_ttl)?;
     let lease = keep_alive.as_ref().map_or(ttl, |keep_alive| keep_alive.lease.min(ttl));
     let holder = config::holder_for_this_process(Holder::ACQUIRE_PROGRAM_NAME, note.as_deref());
     let options = LockOptions {
@@ -76,7 +77,7 @@ pub(super) fn acquire(args: &AcquireArgs) -> Result<ProgramExit> {
         condition: newest.map(StartCondition::Newest),
         wait_limit,
     };
-    RedisAccess::run(&args.server, |mut redis| {
+    RedisAccess::run_on(nodes, &setup, |mut redis| {
         refuse_to_take_locks_named_by_urls(&args.keys, &mut redis.nodes)?;
         take_locks(redis, &names, args.stray_command.as_ref(), options, keep_alive)
     })

@@ -1,5 +1,6 @@
 //! The findings of `check`, and their output as text or JSON.
 
+use crate::stderr::Message;
 use crate::subcommands::stdout::print;
 use anyhow::Result;
 use serde::Serialize;
@@ -66,6 +67,10 @@ impl CheckReport {
     pub(super) fn has_problem(&self) -> bool {
         let mut verdicts = self.findings.iter().map(|finding| finding.verdict);
         verdicts.any(|verdict| matches!(verdict, FindingSeverity::Warn | FindingSeverity::Fail))
+    }
+
+    pub(super) fn warn(&mut self, about: &'static str, Message { fact, hint }: Message) {
+        self.add_finding(FindingSeverity::Warn, about, fact, &hint.unwrap_or_default());
     }
 
     pub(super) fn add_finding(

@@ -3,8 +3,19 @@
 
 use super::view::{SentinelInstance, SentinelView};
 use crate::client::address::Endpoint;
-use crate::client::replicas::{PromotionEligibility, Replica, Replicas};
+use crate::client::replicas::{LinkAddress, PromotionEligibility, Replica, Replicas};
 use crate::quorum::Quorum;
+use std::time::Duration;
+
+/// What the views of the *peers*, the Sentinels that the user has not named, are used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PeerRole {
+    /// The named Sentinels cannot settle whether a replica is exempt, so the peers count as they do.
+    Voters,
+    /// The named Sentinels leave no doubt, so the peers add only the servers that they reach. One
+    /// old peer that remembers replaced Sentinels and a removed replica would else stop all locks.
+    Witnesses,
+}
 
 /// The reports (views) of all Sentinels that agree on which server is the master.
 pub(super) struct AgreeingViews<'a> {
@@ -15,9 +26,11 @@ pub(super) struct AgreeingViews<'a> {
     /// The views of one named Sentinel and of the other Sentinels that it lists. The list is empty
     /// unless those Sentinels were asked.
     peers: Vec<&'a SentinelView>,
-    /// The views that name another master. They can make a server confirm locks, but they never
-    /// count towards a majority that exempts one.
-    rivals: Vec<&'a SentinelView>,
+    peer_role: PeerRole,
+    /// The views of named Sentinels that name another master. Unless such a *dissenter* is outvoted,
+    /// it can make a server confirm locks. It never counts towards a majority that exempts one.
+    named_dissenters: Vec<&'a SentinelView>,
+    dissenting_peers: Vec<&'a SentinelView>,
 }
 
 impl<'a> AgreeingViews<'a> {
@@ -27,11 +40,18 @@ impl<'a> AgreeingViews<'a> {
         let split_by = |one: &&SentinelView| -> (Vec<_>, Vec<_>) {
             views.iter().copied().partition(|view| view.master.is_same_server(&one.master))
         };
-        let (views, rivals) = views
+        let (views, named_dissenters) = views
             .iter()
             .map(split_by)
             .find(|(same, _)| Quorum::of(named_count).is_reached_by(same.len()))?;
-        Some(Self { named_count, views, peers: Vec::new(), rivals })
+        Some(Self {
+            named_count,
+            views,
+            peers: Vec::new(),
+            peer_role: PeerRole::Witnesses,
+            named_dissenters,
+            dissenting_peers: Vec::new(),
+        })
     }
 
     pub(super) fn master(&self) -> &'a SentinelInstance {
@@ -45,9 +65,48 @@ impl<'a> AgreeingViews<'a> {
 
     /// Adds `peers`, which must be the views of different Sentinels.
     pub(super) fn with_peers(mut self, mut peers: Vec<&'a SentinelView>) -> Self {
+        if self.more_views_could_show_dead_replica() || self.exempts_live_replica() {
+            self.peer_role = PeerRole::Voters;
+        }
         let master = self.master();
-        self.rivals.extend(peers.extract_if(.., |peer| !peer.master.is_same_server(master)));
-        Self { peers, ..self }
+        let dissenting_peers =
+            peers.extract_if(.., |peer| !peer.master.is_same_server(master)).collect();
+        Self { peers, dissenting_peers, ..self }
+    }
+
+    pub(super) const fn peer_role(&self) -> PeerRole {
+        self.peer_role
+    }
+
+    /// Whether one of the named Sentinels is `peer`, under whatever address. A Sentinel lists all
+    /// the others but never itself.
+    pub(super) fn has_named_view_of(&self, peer: &SentinelInstance) -> bool {
+        let live = || self.view_with_most_peers().peers.iter().filter(|it| !it.is_down());
+        self.views.iter().any(|view| {
+            !view.lists_peer(peer)
+                && live().all(|it| it.is_same_server(peer) || view.lists_peer(it))
+        })
+    }
+
+    /// Returns the views that name another master.
+    pub(super) fn dissenters(&self) -> impl Iterator<Item = &'a SentinelView> {
+        self.named_dissenters.iter().chain(&self.dissenting_peers).copied()
+    }
+
+    /// Returns the dissenters that may know of a failover which the majority has not seen yet.
+    pub(super) fn credible_dissenters(&self) -> impl Iterator<Item = &'a SentinelView> {
+        self.dissenters().filter(|dissenter| !self.outvotes(dissenter))
+    }
+
+    /// Whether a majority of all Sentinels [overrules](SentinelView::overrules) `dissenter`.
+    pub(super) fn outvotes(&self, dissenter: &SentinelView) -> bool {
+        Quorum::of(self.sentinel_count())
+            .is_reached_by(self.count_views(|view| view.overrules(dissenter)))
+    }
+
+    /// Returns the largest `down-after-milliseconds`, because a failover may need any Sentinel.
+    pub(super) fn down_after(&self) -> Option<Duration> {
+        self.all_views().filter_map(|view| view.down_after).max()
     }
 
     /// Returns the addresses of the Sentinels that another Sentinel lists but does not reach.
@@ -58,6 +117,12 @@ impl<'a> AgreeingViews<'a> {
 
     /// Returns the total number of Sentinels, including those that the user has not named.
     pub(super) fn sentinel_count(&self) -> usize {
+        let voters = self.views.iter().chain(self.voting_peers());
+        voters.map(|view| view.sentinel_count).fold(self.named_count, usize::max)
+    }
+
+    /// Returns what [`Self::sentinel_count`] will be once a replica is in doubt and the peers vote.
+    pub(super) fn largest_sentinel_count(&self) -> usize {
         self.all_views().map(|view| view.sentinel_count).fold(self.named_count, usize::max)
     }
 
@@ -67,30 +132,52 @@ impl<'a> AgreeingViews<'a> {
     }
 
     pub(super) fn has_undescribed_replicas(&self) -> bool {
-        self.all_views()
-            .chain(self.rivals.iter().copied())
-            .any(|view| view.has_undescribed_replicas)
+        self.all_views().chain(self.credible_dissenters()).any(|view| view.has_undescribed_replicas)
     }
 
     fn all_views(&self) -> impl Iterator<Item = &'a SentinelView> {
         self.views.iter().chain(&self.peers).copied()
     }
 
+    fn voting_peers(&self) -> &[&'a SentinelView] {
+        match self.peer_role {
+            PeerRole::Voters => &self.peers,
+            PeerRole::Witnesses => &[],
+        }
+    }
+
     /// Counts the Sentinels for whose view the predicate `says` is true. A discovered peer may be a
     /// named Sentinel under another address. The counts of named Sentinels and of peers are
     /// therefore never added, and the larger count is used.
     fn count_views(&self, says: impl Fn(&SentinelView) -> bool) -> usize {
-        let among = |views: &[&SentinelView]| views.iter().filter(|view| says(view)).count();
-        among(&self.views).max(among(&self.peers))
+        count_among(&self.views, &says).max(count_among(&self.peers, &says))
+    }
+
+    /// Like [`Self::count_views`], but leaves out the peers that are only witnesses.
+    fn count_votes(&self, says: impl Fn(&SentinelView) -> bool) -> usize {
+        count_among(&self.views, &says).max(count_among(self.voting_peers(), &says))
+    }
+
+    /// Returns the replicas of the `agreeing` views, and all servers of the credible `dissenters`.
+    fn servers_of(
+        &self,
+        agreeing: &[&'a SentinelView],
+        dissenters: &[&'a SentinelView],
+    ) -> impl Iterator<Item = &'a SentinelInstance> {
+        let credible = dissenters.iter().copied().filter(|view| !self.outvotes(view));
+        agreeing
+            .iter()
+            .flat_map(|view| &view.replicas)
+            .chain(credible.flat_map(SentinelView::servers))
     }
 
     /// Groups the Sentinels' descriptions of replicas, so that each group describes one replica.
-    /// Every server counts that any Sentinel lists as a replica or names as the master.
     fn descriptions_by_replica(&self) -> Vec<Vec<&'a SentinelInstance>> {
         let mut replicas: Vec<Vec<&SentinelInstance>> = Vec::new();
-        let of_rivals =
-            self.rivals.iter().flat_map(|view| view.replicas.iter().chain([&view.master]));
-        for seen in self.all_views().flat_map(|view| &view.replicas).chain(of_rivals) {
+        let of_peers = self
+            .servers_of(&self.peers, &self.dissenting_peers)
+            .filter(|seen| self.peer_role == PeerRole::Voters || !seen.is_down());
+        for seen in self.servers_of(&self.views, &self.named_dissenters).chain(of_peers) {
             let same =
                 replicas.extract_if(.., |known| known.iter().any(|one| one.is_same_server(seen)));
             let merged = same.flatten().chain([seen]).collect();
@@ -118,8 +205,8 @@ impl<'a> AgreeingViews<'a> {
     ///
     /// A replica that was just promoted also says that it is a master, while most Sentinels still
     /// name the old one. It must remain a candidate, or the old master could grant locks that the
-    /// new one lacks. So a replica that any Sentinel names as the master is neither barred nor a
-    /// former master.
+    /// new one lacks. So a replica that a credible dissenter names as the master is neither barred
+    /// nor a former master.
     fn eligibility(&self, replica: &[&SentinelInstance]) -> PromotionEligibility {
         let is_this_replica =
             |seen: &&SentinelInstance| replica.iter().any(|one| one.is_same_server(seen));
@@ -135,9 +222,9 @@ impl<'a> AgreeingViews<'a> {
             };
             Quorum::of(self.named_count).is_reached_by(self.count_views(view_says))
         };
-        if Quorum::of(self.sentinel_count()).is_reached_by(self.count_views(is_down)) {
+        if Quorum::of(self.sentinel_count()).is_reached_by(self.count_votes(is_down)) {
             PromotionEligibility::Down
-        } else if self.rivals.iter().any(|view| is_this_replica(&&view.master)) {
+        } else if self.credible_dissenters().any(|view| is_this_replica(&&view.master)) {
             PromotionEligibility::Candidate
         } else if most_say(|_, seen| seen.is_barred_from_promotion())
             && replica.iter().all(|seen| seen.is_barred_from_promotion() || seen.is_down())
@@ -170,7 +257,7 @@ impl<'a> AgreeingViews<'a> {
     /// Whether a replica that answers is exempt from confirming locks. A single further view can
     /// disprove that, because the Sentinel that leads a failover learns a replica's role and
     /// priority up to ten seconds before the other Sentinels do.
-    pub(super) fn exempts_live_replica(&self) -> bool {
+    fn exempts_live_replica(&self) -> bool {
         self.descriptions_by_replica().iter().any(|replica| {
             self.eligibility(replica) != PromotionEligibility::Candidate
                 && !replica.iter().all(|seen| seen.is_down())
@@ -181,106 +268,20 @@ impl<'a> AgreeingViews<'a> {
         let replica = |seen: &Vec<&SentinelInstance>| Replica {
             addresses: seen.iter().filter_map(|one| one.address()).collect(),
             id: None,
+            link_address: if seen.iter().any(|one| one.address().is_some()) {
+                LinkAddress::SameOrResolved
+            } else {
+                LinkAddress::Unknown
+            },
             eligibility: self.eligibility(seen),
         };
         Replicas::new(self.descriptions_by_replica().iter().map(replica).collect())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::{AgreeingViews, SentinelInstance, SentinelView};
-
-    /// A word for each replica: its id, its host, and `+` up, `-` silent, `0` priority 0, `m` the
-    /// old master or `p` just promoted.
-    fn view(sentinel_count: usize, replicas: &str) -> SentinelView {
-        let instance = |word: &str| {
-            let state = match &word[2..] {
-                "-" => ("last-ok-ping-reply", "9000"),
-                "0" => ("slave-priority", "0"),
-                "m" | "p" => ("role-reported", "master"),
-                _ => ("flags", "slave"),
-            };
-            let follows = ("master-host", if word.ends_with('m') { "?" } else { "M" });
-            let facts = [("runid", &word[..1]), ("ip", &word[1..2]), ("port", "1"), state, follows];
-            SentinelInstance(
-                facts
-                    .iter()
-                    .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-                    .collect(),
-            )
-        };
-        let replicas = replicas.split_whitespace().map(instance).collect();
-        SentinelView {
-            master: instance("MM+"),
-            replicas,
-            sentinel_count,
-            reaches_master: true,
-            ..SentinelView::default()
-        }
-    }
-
-    #[test]
-    fn only_a_majority_of_all_sentinels_exempts_a_silent_replica() {
-        for (named, peers, expected) in [
-            (&["aa+ bb-", "aa+ bb-", "aa+ bb+"][..], &[][..], "[Candidate, Down]"),
-            (&["aa+ bb-", "aa+ bb+", "aa+ bb+"], &[], "[Candidate, Candidate]"),
-            (&["aa+ bb-"], &[], "[Candidate, Candidate]"),
-            (&["aa+ bb-"], &["aa+ bb+"], "[Candidate, Candidate]"),
-            (&["aa+ bb-"], &["aa+ bb-"], "[Candidate, Down]"),
-            // Two were reset; or have not met a new replica yet.
-            (&["bb- aa+", "aa+", "aa+"], &[], "[Down, Candidate]"),
-            (&["bb+ aa+", "aa+", "aa+"], &[], "[Candidate, Candidate]"),
-            // One spells the address differently.
-            (&["ax+", "aa+", "aa+"], &[], "[Candidate]"),
-            (&["aa+ bb0"], &[], "[Candidate, Barred]"),
-            (&["aa+ bb0", "aa+ bb0", "aa+ bb-"], &[], "[Candidate, Barred]"),
-            (&["aa+ bb0", "aa+ bb0", "aa+ bb+"], &[], "[Candidate, Candidate]"),
-            (&["aa+ bbm"], &[], "[Candidate, FormerMaster]"),
-            (&["bbm"], &[], "[Candidate]"),
-            (&["aa+ bbp"], &[], "[Candidate, Candidate]"),
-            (&["aa+ bbm", "aa+ bbm", "aa+ bb+"], &[], "[Candidate, Candidate]"),
-        ] {
-            let views = |texts: &[&str]| texts.iter().map(|text| view(3, text)).collect::<Vec<_>>();
-            let of_peers = views(peers);
-            let views = views(named);
-            let census = AgreeingViews::new(views.len(), &Vec::from_iter(&views)).unwrap();
-            let replicas =
-                census.with_peers(of_peers.iter().chain(&views[..1]).collect()).replicas();
-            let standings: Vec<_> = replicas.all.iter().map(|one| one.eligibility).collect();
-            assert_eq!(format!("{standings:?}"), expected, "{named:?} {peers:?}");
-        }
-    }
-
-    #[test]
-    fn every_server_counts_that_a_sentinel_with_another_master_knows() {
-        for (of_majority, master, replicas, expected) in [
-            ("aa+", "bb+", "MM+ aa+", 2),
-            ("aa+", "aa+", "MM+ bb+", 2),
-            ("", "bb+", "MM+", 1),
-            // This Sentinel has missed a failover, and the old master is dead or cut off.
-            ("aa+", "bb-", "MM+ aa+", 1),
-            ("aa+ bb-", "bb+", "MM- aa-", 1),
-        ] {
-            let most = view(3, of_majority);
-            let rival =
-                SentinelView { master: view(3, master).replicas.remove(0), ..view(3, replicas) };
-            let census = AgreeingViews::new(3, &[&rival, &most, &most]).unwrap();
-            assert_eq!(census.replicas().required_confirmations(), expected, "{master} {replicas}");
-        }
-    }
-
-    #[test]
-    fn a_live_replica_must_confirm_if_one_sentinel_names_it_as_the_master() {
-        for behind in [view(3, "aa+ bbm"), view(3, "aa+ bb0")] {
-            for (promoted, is_exempt) in behind.replicas.iter().zip([true, false]) {
-                let leader = SentinelView { master: promoted.clone(), ..view(3, "MM+") };
-                let all_named = AgreeingViews::new(3, &[&leader, &behind, &behind]).unwrap();
-                let one_named =
-                    AgreeingViews::new(1, &[&behind]).unwrap().with_peers(vec![&leader]);
-                assert_eq!(all_named.exempts_live_replica(), is_exempt);
-                assert_eq!(one_named.exempts_live_replica(), is_exempt);
-            }
-        }
-    }
+fn count_among(views: &[&SentinelView], says: impl Fn(&SentinelView) -> bool) -> usize {
+    views.iter().filter(|view| says(view)).count()
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,6 +6,10 @@
 //! a replica that does not matter could confirm in place of one that does. `INFO replication` tells
 //! the replicas apart. Without that command, all replicas that may be connected must confirm.
 
+mod links;
+
+pub(super) use links::{ConnectedReplica, LinkAddress, ReplicaAcks};
+
 use super::address::Endpoint;
 use super::fault::{Fault, FaultKind};
 
@@ -34,6 +38,7 @@ pub(super) struct Replica {
     pub(super) addresses: Vec<Endpoint>,
     /// The replica's id in a cluster.
     pub(super) id: Option<String>,
+    pub(super) link_address: LinkAddress,
     pub(super) eligibility: PromotionEligibility,
 }
 
@@ -41,31 +46,17 @@ pub(super) struct Replica {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Replicas {
     pub(super) all: Vec<Replica>,
-    /// A warning that explains why a replica that seems dead must still confirm locks, if there is
-    /// such a reason.
+    /// The servers of a cluster that have neither hash slots nor a master. Such a server may
+    /// already replicate, some seconds before the cluster's gossip says so.
+    pub(super) newcomers: Vec<Endpoint>,
+    /// A hint that explains why a server must confirm locks although it seems dead or is no replica.
     pub(super) doubt: Option<String>,
 }
 
-/// One replica as its master lists it in the reply to `INFO replication`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ConnectedReplica {
-    address: Endpoint,
-    /// The replication offset that the replica has acknowledged. It is `None` during a full sync.
-    offset: Option<u64>,
-}
-
-/// The master's replies to `WAIT` and to the following `INFO replication`, which together show
-/// which replicas have confirmed a request.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ReplicaAcks {
-    /// How many replicas we have waited for.
-    pub(super) wanted: usize,
-    /// How many replicas have confirmed.
-    pub(super) count: usize,
-    /// The replicas that the master lists. It is `None` if the master does not answer
-    /// `INFO replication`.
-    pub(super) links: Option<Vec<ConnectedReplica>>,
-}
+/// The replicas of a cluster that their master has listed under their own addresses. Each entry has
+/// the master's address and the replica's.
+#[derive(Default)]
+pub(super) struct SeenLinks(Vec<(Endpoint, Endpoint)>);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ConfirmationStatus {
@@ -76,41 +67,37 @@ pub(super) enum ConfirmationStatus {
     Missing(Fault),
 }
 
-impl ConnectedReplica {
-    /// Parses the replicas from a reply to `INFO replication`, which has lines such as
-    /// `slave0:ip=10.0.0.2,port=6379,state=online,offset=42,lag=0`.
-    pub(super) fn parse_all(info: &str) -> Vec<Self> {
-        let link = |line: &str| {
-            let (_, fields) = line.strip_prefix("slave")?.split_once(':')?;
-            let field = |name: &str| fields.split(',').find_map(|field| field.strip_prefix(name));
-            let address = Endpoint::Tcp(field("ip=")?.to_owned(), field("port=")?.parse().ok()?);
-            let offset =
-                field("offset=")?.parse().ok().filter(|_| field("state=") == Some("online"));
-            Some(Self { address, offset })
-        };
-        info.lines().filter_map(link).collect()
-    }
-}
-
-impl ReplicaAcks {
-    /// Returns how many replicas are still receiving or loading a full copy of the master's data.
-    pub(super) fn syncing_replica_count(&self) -> usize {
-        self.links.iter().flatten().filter(|link| link.offset.unwrap_or(0) == 0).count()
-    }
-
-    /// Returns the replication offsets of the replicas that are online, the largest first. Returns
-    /// `None` if the master has given no list, or lists fewer online replicas than have confirmed.
-    fn online_replica_offsets(&self) -> Option<Vec<u64>> {
-        let mut offsets: Vec<u64> =
-            self.links.as_ref()?.iter().filter_map(|link| link.offset).collect();
-        offsets.sort_unstable_by(|a, b| b.cmp(a));
-        (offsets.len() >= self.count).then_some(offsets)
+impl SeenLinks {
+    /// Remembers the links in `acks`, and marks the `replicas` whose link was ever seen. If such a
+    /// link is gone later, the replica is disconnected, and no other link is taken for it.
+    pub(super) fn mark(&mut self, master: &Endpoint, replicas: &mut Replicas, acks: &ReplicaAcks) {
+        for replica in replicas.all.iter_mut().filter(|it| it.link_address == LinkAddress::Unknown)
+        {
+            let Some(address) = replica.addresses.first() else { continue };
+            let entry = (master.clone(), address.clone());
+            if self.0.contains(&entry) {
+                replica.link_address = LinkAddress::Same;
+            } else if acks.links.iter().flatten().any(|link| link.is_at(address)) {
+                self.0.push(entry);
+            }
+        }
     }
 }
 
 impl Replica {
     fn has_address_of(&self, link: &ConnectedReplica) -> bool {
-        self.addresses.contains(&link.address)
+        self.addresses.iter().any(|address| link.is_at(address))
+    }
+
+    /// Whether `link` could belong to this replica, although their addresses differ.
+    fn could_have(&self, link: &ConnectedReplica) -> bool {
+        match self.link_address {
+            LinkAddress::Same => false,
+            LinkAddress::SameOrResolved => {
+                self.addresses.iter().any(|own| link.may_resolve_to(own))
+            }
+            LinkAddress::Unknown => true,
+        }
     }
 
     fn name(&self) -> String {
@@ -124,7 +111,7 @@ impl Replicas {
     /// Creates the list of a master's replicas. If no replica is a candidate for promotion, former
     /// masters are treated as candidates and must confirm locks.
     pub(super) fn new(all: Vec<Replica>) -> Self {
-        let mut replicas = Self { all, doubt: None };
+        let mut replicas = Self { all, ..Self::default() };
         if replicas.required_confirmations() == 0 {
             replicas.change_eligibility(
                 PromotionEligibility::FormerMaster,
@@ -201,33 +188,31 @@ impl Replicas {
 
     /// Decides whether every candidate (a replica that may be promoted) has confirmed the request.
     ///
-    /// - If the master lists a candidate's address, the candidate has confirmed if its offset is
-    ///   among the `acks.count` largest.
-    /// - Otherwise the candidate is disconnected, the master knows it by another address, or there
-    ///   is no list. The candidate has then confirmed if enough unidentified replicas have
-    ///   confirmed to cover all unlisted candidates and all unlisted barred replicas.
+    /// | the master lists | the candidate has confirmed if |
+    /// |---|---|
+    /// | its address | its offset is among the `acks.count` largest |
+    /// | other addresses | [unknown links stand for it](Self::unknown_links_cover) |
+    /// | nothing | the count covers all candidates and all barred replicas |
     pub(super) fn confirmation_status(&self, acks: &ReplicaAcks) -> ConfirmationStatus {
         let offsets = acks.online_replica_offsets();
-        let links = acks.links.as_deref().filter(|_| offsets.is_some()).unwrap_or_default();
+        let links = if offsets.is_some() { acks.links.as_deref().unwrap_or_default() } else { &[] };
         let min_confirmed_offset =
             acks.count.checked_sub(1).and_then(|last| offsets.as_ref()?.get(last).copied());
-        let confirmed = || {
-            links.iter().filter(|link| {
-                min_confirmed_offset.is_some() && link.offset >= min_confirmed_offset
-            })
-        };
-        let unlisted = |replica: &&Replica| !links.iter().any(|link| replica.has_address_of(link));
-        let identified = confirmed()
-            .filter(|link| self.all.iter().any(|replica| replica.has_address_of(link)))
-            .count();
-        let unidentified = self
+        let (known, unknown): (Vec<_>, Vec<_>) = links
+            .iter()
+            .filter(|link| min_confirmed_offset.is_some() && link.offset >= min_confirmed_offset)
+            .partition(|link| self.knows_address_of(link));
+        let unlisted: Vec<_> = self
             .with_eligibility(PromotionEligibility::Candidate)
             .chain(self.with_eligibility(PromotionEligibility::Barred))
-            .filter(unlisted)
-            .count();
-        let has_confirmed = |replica: &&Replica| {
-            confirmed().any(|link| replica.has_address_of(link))
-                || unlisted(replica) && acks.count >= identified + unidentified
+            .filter(|replica| !links.iter().any(|link| replica.has_address_of(link)))
+            .collect();
+        let has_confirmed = |replica: &Replica| {
+            if !unlisted.contains(&replica) {
+                return known.iter().any(|link| replica.has_address_of(link));
+            }
+            acks.count >= known.len() + unlisted.len()
+                && (offsets.is_none() || Self::unknown_links_cover(replica, &unlisted, &unknown))
         };
         let missing: Vec<_> = self
             .with_eligibility(PromotionEligibility::Candidate)
@@ -241,10 +226,32 @@ impl Replicas {
             Some(online) if online > acks.count => {
                 return ConfirmationStatus::WaitFor(acks.count + 1);
             }
-            None if unidentified > acks.count => return ConfirmationStatus::WaitFor(unidentified),
+            None if unlisted.len() > acks.count => {
+                return ConfirmationStatus::WaitFor(unlisted.len());
+            }
             _ => {}
         }
         ConfirmationStatus::Missing(self.unconfirmed_fault(&missing, offsets.is_some()))
+    }
+
+    fn knows_address_of(&self, link: &ConnectedReplica) -> bool {
+        self.all.iter().any(|replica| replica.has_address_of(link))
+            || self.newcomers.iter().any(|address| link.is_at(address))
+    }
+
+    /// Whether some of the `unknown` links could belong to `replica`, and these suffice for all of
+    /// the `unlisted` replicas to which they could belong instead.
+    fn unknown_links_cover(
+        replica: &Replica,
+        unlisted: &[&Replica],
+        unknown: &[&ConnectedReplica],
+    ) -> bool {
+        let fitting: Vec<_> = unknown.iter().filter(|link| replica.could_have(link)).collect();
+        let is_rival = |other: &Replica| {
+            other.link_address == replica.link_address
+                && fitting.iter().any(|link| other.could_have(link))
+        };
+        !fitting.is_empty() && fitting.len() >= unlisted.iter().filter(|it| is_rival(it)).count()
     }
 
     fn unconfirmed_fault(&self, missing: &[&Replica], has_list: bool) -> Fault {
@@ -267,94 +274,4 @@ impl Replicas {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{
-        ConfirmationStatus, ConnectedReplica, PromotionEligibility, Replica, ReplicaAcks, Replicas,
-    };
-    use crate::client::address::Endpoint;
-
-    /// One letter for each replica, which is on the port of its position: candidate, barred or
-    /// down.
-    fn replicas(standings: &str) -> Replicas {
-        let replica = |(letter, port)| Replica {
-            addresses: vec![Endpoint::Tcp("h".to_owned(), port)],
-            id: None,
-            eligibility: match letter {
-                'c' => PromotionEligibility::Candidate,
-                'b' => PromotionEligibility::Barred,
-                _ => PromotionEligibility::Down,
-            },
-        };
-        Replicas::new(standings.chars().zip(1..).map(replica).collect())
-    }
-
-    /// `links` has a port and an offset for each replica that the master lists.
-    fn confirmation_status(
-        replicas: &Replicas,
-        wanted: usize,
-        count: usize,
-        links: Option<&[(u16, u64)]>,
-    ) -> String {
-        let line = |(port, offset): &(u16, u64)| {
-            format!("slave0:ip=h,port={port},state=online,offset={offset},lag=0")
-        };
-        let links = links.map(|links| {
-            ConnectedReplica::parse_all(&links.iter().map(line).collect::<Vec<_>>().join("\r\n"))
-        });
-        match replicas.confirmation_status(&ReplicaAcks { wanted, count, links }) {
-            ConfirmationStatus::Missing(fault) => fault.text.split(',').next().unwrap().to_owned(),
-            other => format!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn no_replica_confirms_in_place_of_a_candidate() {
-        for (standings, wanted, count, links, expected) in [
-            ("cc", 2, 2, Some(&[(1, 9), (2, 9)][..]), "Given"),
-            ("cc", 2, 1, Some(&[(1, 9), (2, 5)]), "replica h:2"),
-            ("cc", 2, 0, Some(&[(1, 5), (2, 5)]), "replica h:1 or replica h:2"),
-            ("cb", 1, 1, Some(&[(1, 9), (2, 5)]), "Given"),
-            ("cb", 1, 1, Some(&[(1, 5), (2, 9)]), "WaitFor(2)"),
-            ("cb", 2, 1, Some(&[(1, 5), (2, 9)]), "replica h:1"),
-            ("cb", 1, 1, Some(&[(2, 9)]), "replica h:1"),
-            ("cd", 1, 1, Some(&[(2, 9)]), "replica h:1"),
-            // A replica that the Sentinels have not met yet.
-            ("c", 2, 1, Some(&[(1, 5), (7, 9)]), "replica h:1"),
-            // The master knows them by other addresses.
-            ("cd", 1, 1, Some(&[(7, 9)]), "Given"),
-            ("cb", 1, 1, Some(&[(7, 9)]), "replica h:1"),
-            ("cb", 2, 2, Some(&[(7, 9), (8, 9)]), "Given"),
-            // The master does not tell, or its list cannot be true.
-            ("cd", 1, 1, None, "Given"),
-            ("cb", 1, 1, None, "WaitFor(2)"),
-            ("cb", 2, 1, None, "replica h:1"),
-            ("cb", 2, 2, None, "Given"),
-            ("c", 1, 1, Some(&[]), "Given"),
-            ("cc", 2, 1, Some(&[(1, 0), (2, 0)]), "a replica"),
-        ] {
-            assert_eq!(
-                confirmation_status(&replicas(standings), wanted, count, links),
-                expected,
-                "{standings} {links:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn without_the_sentinels_a_replica_that_was_down_may_be_back() {
-        assert_eq!(
-            confirmation_status(&replicas("cd").adjusted_for_unreachable_sentinels(), 2, 1, None),
-            "replica h:1"
-        );
-        assert_eq!(
-            confirmation_status(
-                &replicas("cd").adjusted_for_unreachable_sentinels(),
-                1,
-                1,
-                Some(&[(1, 9)])
-            ),
-            "Given"
-        );
-        assert_eq!(replicas("d").adjusted_for_unreachable_sentinels().required_confirmations(), 1);
-    }
-}
+mod tests;
