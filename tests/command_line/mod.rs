@@ -29,6 +29,8 @@ mod cron;
 mod debug_log;
 /// Runs without a configured Redis address.
 mod default_address;
+/// `REDLOCK_RUN_TTL` in the config file.
+mod default_ttl;
 /// The commands of the documentation.
 pub(crate) mod documentation;
 /// `--dry-run`, compared with the run that follows it.

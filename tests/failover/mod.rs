@@ -5,12 +5,24 @@
 
 /// What a master alone has done is not reported as a success.
 mod confirmation;
+/// A master dies while Sentinel or the cluster has its default timeouts.
+mod default_timeouts;
+/// A Sentinel names another master than the others do.
+mod dissent;
+/// A job that must survive, and whose lock nobody else may get.
+mod healthy_job;
 /// Network partitions while nested runs hold the lock.
 mod nested_partitions;
+/// Replicas that Sentinel or the cluster does not list yet.
+mod newcomers;
 /// The wait for the Sentinels beyond a majority.
 mod objections;
+/// Only one address of the Sentinels is named.
+mod one_address;
 /// Network partitions.
 mod partitions;
+/// The server in the URL leaves its cluster, or stops serving.
+mod removed_node;
 /// Replicas that must confirm a lock, and those that need not.
 mod replicas;
 /// Redis Sentinel.

@@ -4,6 +4,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use super::healthy_job::{HealthyJob, assert_grants_locks};
 use crate::support::jobs::{KEY, retry_if_stalled};
 use crate::support::sentinels::{MASTER, STALL_THAT_HIDES_A_SENTINEL, Sentinel, SentinelGroup, at};
 use crate::support::server::has;
@@ -75,7 +76,7 @@ fn a_short_lease_survives_a_hung_sentinel_while_the_others_disagree_on_a_priorit
     assert_short_lease_survives(&watched.urls(), "2s");
 }
 
-fn assert_short_lease_survives(urls: &str, connect_timeout: &str) {
+pub(super) fn assert_short_lease_survives(urls: &str, connect_timeout: &str) {
     let args =
         ["-w", "20s", "--connect-timeout", connect_timeout, "--ttl=1s", "-k", KEY, "sleep", "2"];
     // A renewal has about 100 ms left after its wait for the Sentinels.
@@ -101,10 +102,9 @@ fn raise_priority(watched: &SentinelGroup) {
 }
 
 /// Prolongs the ten seconds by which one Sentinel can be ahead of the others.
-fn inform_only_the_first_sentinel(watched: &SentinelGroup) {
+pub(super) fn inform_only_the_first_sentinel(watched: &SentinelGroup) {
     for (index, sentinel) in watched.sentinels.iter().enumerate() {
-        let period = if index == 0 { "2000" } else { "600000" };
-        sentinel.redis.send(&["SENTINEL", "DEBUG", "info-period", period]);
+        sentinel.set_info_period(if index == 0 { 2000 } else { 600_000 });
     }
 }
 
@@ -115,11 +115,11 @@ fn wait_for_priority(sentinel: &Sentinel, replica: &Server, priority: &str) {
     });
 }
 
-/// Asserts that the second replica has every lock that was granted during a failover to it.
-/// `set_up` returns a group in which that replica has priority 1, and the URLs to use.
+/// Asserts that the second replica has every lock that was granted during a failover to it, and
+/// that a job survives. `set_up` returns a group in which that replica has priority 1, and the URLs to use.
 ///
 /// Jobs would hide a lost lock, because they end before the new master grants anything.
-fn assert_no_lock_is_lost(set_up: impl Fn() -> (SentinelGroup, String)) {
+pub(super) fn assert_no_lock_is_lost(set_up: impl Fn() -> (SentinelGroup, String)) {
     if !has("keep a Sentinel from asking for news") {
         return;
     }
@@ -127,12 +127,15 @@ fn assert_no_lock_is_lost(set_up: impl Fn() -> (SentinelGroup, String)) {
         let (watched, urls) = set_up();
         let promoted = &watched.servers[2];
         wait_for_priority(&watched.sentinels[0], promoted, "1");
-        at(&urls, &["-q", "-w", "20s", "-k", KEY, "true"]).finish().any_output().expect_status(0);
+        let call = |args: &[&str]| at(&urls, args);
+        let job = HealthyJob::start(&call, promoted, &["--ttl", "45s"]);
         let granted = acquire_during(&urls, || fail_over_to(&watched, promoted));
         let lost: Vec<_> = granted.iter().filter(|it| !promoted.redis.exists(&it.key)).collect();
         let tally = format!("{} of {} locks were lost", lost.len(), granted.len());
         assert!(lost.iter().all(|it| it.stall >= STALL_THAT_HIDES_A_SENTINEL), "{tally}");
         println!("{tally}");
+        assert_grants_locks(&call);
+        job.assert_survives(promoted);
         lost.is_empty().then_some(())
     });
 }

@@ -28,6 +28,19 @@ fn uses_defaults() -> bool {
     std::env::var_os("REDLOCK_DEFAULTS").is_some()
 }
 
+/// The timeouts of Sentinel or of a cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timeouts {
+    Default,
+    Shortened,
+}
+
+impl Timeouts {
+    fn from_environment() -> Self {
+        if uses_defaults() { Self::Default } else { Self::Shortened }
+    }
+}
+
 fn lease() -> Duration {
     Duration::from_secs(if uses_defaults() { 30 } else { 8 })
 }
@@ -96,9 +109,9 @@ pub(super) fn assert_takeover(
 
 /// A master on the first host, replicas on the next ones, and Sentinels.
 pub(super) struct SentinelNetwork {
-    network: Network,
-    servers: Vec<Server>,
-    sentinels: Vec<Sentinel>,
+    pub(super) network: Network,
+    pub(super) servers: Vec<Server>,
+    pub(super) sentinels: Vec<Sentinel>,
     /// The hosts of the Sentinels.
     watchers: Range<usize>,
 }
@@ -111,6 +124,14 @@ impl SentinelNetwork {
 
     /// `replicas` has the options of each.
     pub(super) fn start_with(replicas: &[&[&str]], watchers: Range<usize>) -> Self {
+        Self::start_with_timeouts(replicas, watchers, Timeouts::from_environment())
+    }
+
+    pub(super) fn start_with_timeouts(
+        replicas: &[&[&str]],
+        watchers: Range<usize>,
+        timeouts: Timeouts,
+    ) -> Self {
         let network = Network::new(watchers.end);
         let mut servers = vec![network.on(0, || redis(&SYNCS_AT_ONCE))];
         let replica_of = ["--replicaof", &network.address(0), "6379"];
@@ -122,7 +143,7 @@ impl SentinelNetwork {
             let info: String = servers[0].redis.query(&["INFO", "replication"]);
             info.contains(&format!("connected_slaves:{}", replicas.len()))
         });
-        let timeouts = if uses_defaults() {
+        let timeouts = if timeouts == Timeouts::Default {
             String::new()
         } else {
             format!(
@@ -187,7 +208,12 @@ fn login(trial: u32) -> &'static str {
 
 /// Three masters and a replica of each, on hosts of their own.
 pub(super) fn start_cluster(network: &Network) -> Cluster {
-    let node_timeout = if uses_defaults() { &[][..] } else { &["--cluster-node-timeout", "3000"] };
+    start_cluster_with(network, Timeouts::from_environment())
+}
+
+pub(super) fn start_cluster_with(network: &Network, timeouts: Timeouts) -> Cluster {
+    let node_timeout =
+        if timeouts == Timeouts::Default { &[][..] } else { &["--cluster-node-timeout", "3000"] };
     let options = [&["--cluster-enabled", "yes"], node_timeout].concat();
     let start = |host| redis(&[&options[..], if host < 3 { &SYNCS_AT_ONCE } else { &[] }].concat());
     let servers = (0..6).map(|host| network.on(host, || start(host))).collect();

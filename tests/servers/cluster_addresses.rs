@@ -11,15 +11,7 @@ fn call(urls: &[String], args: &[&str]) -> Outcome {
 /// Adds a server to the cluster, and removes it as `redis-cli --cluster del-node` does.
 fn removed_server(cluster: &mut Cluster) -> Server {
     let index = cluster.add_master();
-    let server = cluster.servers.remove(index);
-    let id: String = server.redis.query(&["CLUSTER", "MYID"]);
-    for other in &cluster.servers {
-        // From Redis 7.2 on, the first server may already have told the others.
-        let _ = other.redis.try_query::<()>(&["CLUSTER", "FORGET", &id]);
-    }
-    assert!(cluster.all_list(|nodes| !nodes.contains(&id)));
-    server.redis.send(&["CLUSTER", "RESET", "SOFT"]);
-    server
+    cluster.remove(index)
 }
 
 #[test]

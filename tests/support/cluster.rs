@@ -155,6 +155,19 @@ impl Cluster {
         self.servers.len() - 1
     }
 
+    /// Removes the server at `index` as `redis-cli --cluster del-node` does, which leaves it running.
+    pub(crate) fn remove(&mut self, index: usize) -> Server {
+        let server = self.servers.remove(index);
+        let id: String = server.redis.query(&["CLUSTER", "MYID"]);
+        for other in &self.servers {
+            // From Redis 7.2 on, the first server may already have told the others.
+            let _ = other.redis.try_query::<()>(&["CLUSTER", "FORGET", &id]);
+        }
+        assert!(self.all_list(|nodes| !nodes.contains(&id)));
+        server.redis.send(&["CLUSTER", "RESET", "SOFT"]);
+        server
+    }
+
     /// Whether `holds` is true of each server's reply to `CLUSTER NODES`.
     pub(crate) fn all_list(&self, holds: impl Fn(&str) -> bool) -> bool {
         self.servers

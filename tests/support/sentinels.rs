@@ -101,9 +101,18 @@ impl Sentinel {
 
     /// Whether a replica has been silent for so long that this Sentinel would not promote it.
     pub(crate) fn misses_a_replica(&self) -> bool {
-        self.replicas()
-            .iter()
-            .any(|one| one["last-ok-ping-reply"].parse().is_ok_and(|ms: u64| ms > 5000))
+        self.replicas().iter().any(is_silent)
+    }
+
+    /// Whether this Sentinel has had no answer from `count` other Sentinels for over five seconds.
+    pub(crate) fn misses_peers(&self, count: usize) -> bool {
+        let peers: Vec<_> = self.redis.query(&["SENTINEL", "SENTINELS", MASTER]);
+        peers.iter().filter(|peer| is_silent(peer)).count() == count
+    }
+
+    /// Makes this Sentinel ask the servers for news so often. By default that is every ten seconds.
+    pub(crate) fn set_info_period(&self, millis: u32) {
+        self.redis.send(&["SENTINEL", "DEBUG", "info-period", &millis.to_string()]);
     }
 
     /// Whether this Sentinel sees a healthy master and the given numbers of replicas and Sentinels.
@@ -112,6 +121,10 @@ impl Sentinel {
         seen.contains("status=ok,")
             && seen.contains(&format!("slaves={replicas},sentinels={sentinels}"))
     }
+}
+
+fn is_silent(instance: &HashMap<String, String>) -> bool {
+    instance["last-ok-ping-reply"].parse().is_ok_and(|ms: u64| ms > 5000)
 }
 
 impl SentinelGroup {
@@ -184,6 +197,16 @@ impl SentinelGroup {
             ));
         }
         self.wait_until_ready(self.servers.len() - 1);
+    }
+
+    /// Starts a Sentinel that is not part of the group, and monitors `server` under the same name.
+    pub(crate) fn start_sentinel_of(&self, server: &Server) -> Sentinel {
+        let settings =
+            format!("bind 127.0.0.1\nsentinel monitor {MASTER} 127.0.0.1 {} 2\n", server.port());
+        let sentinel =
+            Sentinel::start(self.dir.path(), ("127.0.0.1", free_port()), &settings, None);
+        wait_until("the Sentinel answers", SOON, || sentinel.master_port().is_some());
+        sentinel
     }
 
     fn socket_of_sentinel(&self, port: u16) -> PathBuf {

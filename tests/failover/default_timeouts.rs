@@ -1,0 +1,201 @@
+//! With the servers' default timeouts, a job survives the death of its master only if the user has
+//! followed `check` or the manual. These tests take that advice from its text.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::healthy_job::HealthyJob;
+use super::partitions::{SentinelNetwork, Timeouts, start_cluster_with};
+use crate::support::jobs::KEY;
+use crate::support::network::{self, Network};
+use crate::support::sentinels::{MASTER, Sentinel, SentinelGroup, at};
+use crate::support::{Run, Server, slow_tests_are_wanted, stalls};
+
+const WARNING: &str = "can terminate all jobs without --ttl";
+
+struct ConfigFile(PathBuf);
+
+impl ConfigFile {
+    fn new(dir: &Path, urls: &str, more: &str) -> Self {
+        let file = dir.join("redlock-run.conf");
+        fs::write(&file, format!("REDLOCK_RUN_URL={urls}\n{more}\n")).expect("a file");
+        Self(file)
+    }
+
+    fn for_sentinels(dir: &Path, urls: &str) -> Self {
+        Self::new(dir, urls, &format!("REDLOCK_RUN_SENTINEL={MASTER}"))
+    }
+
+    fn call(&self, args: &[&str]) -> Run {
+        Run::without_url(args).env("REDLOCK_RUN_CONFIG", &self.0)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Remedy {
+    LongerLease,
+    EarlierFailover,
+}
+
+impl Remedy {
+    /// Does what `check` advises, and asserts that the warning is then gone.
+    fn apply(self, file: &ConfigFile, sentinels: &[Sentinel]) {
+        // Unlike `check`, a run waits until the new replicas confirm writes.
+        file.call(&["-q", "-k", KEY, "true"]).finish().any_output().expect_status(0);
+        let before = file.call(&["check"]).finish();
+        let findings = before.stdout_text();
+        before.stdout_contains(WARNING).expect_status(1);
+        match self {
+            Self::LongerLease => {
+                let text = fs::read_to_string(&file.0).expect("the file");
+                fs::write(&file.0, text + behind(&findings, "on each host: ")).expect("the file");
+            }
+            Self::EarlierFailover => {
+                let words: Vec<_> = behind(&findings, "on each Sentinel: ").split(' ').collect();
+                for sentinel in sentinels {
+                    sentinel.redis.send(&words);
+                }
+            }
+        }
+        assert_no_warning(file.call(&["check"]));
+    }
+}
+
+#[track_caller]
+fn assert_no_warning(check: Run) {
+    let outcome = check.finish();
+    let findings = outcome.stdout_text();
+    outcome
+        .check(findings.contains("a lock was taken") && !findings.contains(WARNING), "no warning");
+}
+
+/// The rest of the line behind `mark`.
+#[track_caller]
+fn behind<'a>(text: &'a str, mark: &str) -> &'a str {
+    text.split_once(mark).and_then(|(_, rest)| rest.lines().next()).expect(mark)
+}
+
+#[derive(Clone, Copy)]
+enum Death {
+    Killed,
+    PacketsDropped,
+}
+
+impl Death {
+    /// Lets the master on the host `victim` die. Asserts that `job` outlives the lease that it had
+    /// then. Returns `None` after a split vote, which Sentinel repeats only after six minutes.
+    fn assert_survived_by(
+        self,
+        mut job: HealthyJob,
+        network: &Network,
+        servers: &mut [Server],
+        victim: usize,
+    ) -> Option<()> {
+        let lease = Duration::from_millis(servers[victim].redis.pttl(KEY).unsigned_abs());
+        let is_replica = |server: &Server| {
+            server.redis.query::<String>(&["INFO", "replication"]).contains("role:slave")
+        };
+        let replicas: Vec<_> = (0..servers.len()).filter(|at| is_replica(&servers[*at])).collect();
+        match self {
+            Self::Killed => servers[victim].kill(),
+            Self::PacketsDropped => network.cut_off(&[victim]),
+        }
+        let died = Instant::now();
+        let promoted = std::iter::repeat_with(|| sleep(Duration::from_millis(200)))
+            .take_while(|()| died.elapsed() < lease)
+            .find_map(|()| replicas.iter().find(|at| !is_replica(&servers[**at])))?;
+        println!("a new master after {:.0?}", died.elapsed());
+        job.run.keeps_running(lease.saturating_sub(died.elapsed()));
+        job.assert_survives(&servers[*promoted]);
+        Some(())
+    }
+}
+
+#[test]
+fn check_warns_of_the_default_lease_until_either_hint_is_followed() {
+    let watched = SentinelGroup::start(1, None, None);
+    for sentinel in &watched.sentinels {
+        sentinel.redis.send(&["SENTINEL", "SET", MASTER, "down-after-milliseconds", "30000"]);
+    }
+    let file = || ConfigFile::for_sentinels(watched.servers[0].dir(), &watched.urls());
+    Remedy::LongerLease.apply(&file(), &watched.sentinels);
+
+    // A line in the file would have no effect in these two cases.
+    let by_variable = || at(&watched.urls(), &["check"]);
+    for check in [by_variable(), file().call(&["check"]).env("REDLOCK_RUN_TTL", "49s")] {
+        let findings = check.finish().stdout_text();
+        assert_eq!(behind(&findings, "for all jobs: "), "REDLOCK_RUN_TTL=60s");
+    }
+    assert_no_warning(by_variable().env("REDLOCK_RUN_TTL", "60s"));
+
+    Remedy::EarlierFailover.apply(&file(), &watched.sentinels);
+}
+
+/// The first three hosts have a server each, and the other three a Sentinel.
+fn assert_survives_with_sentinel(remedy: Remedy, death: Death) {
+    if !slow_tests_are_wanted() || !network::possible() {
+        return;
+    }
+    stalls::until_conclusive(|| {
+        let SentinelNetwork { network, mut servers, sentinels, .. } =
+            SentinelNetwork::start_with_timeouts(&[&[], &[]], 3..6, Timeouts::Default);
+        let urls = [3, 4, 5].map(|host| network.address(host)).join(" ");
+        let file = ConfigFile::for_sentinels(servers[0].dir(), &urls);
+        network.on(5, || {
+            remedy.apply(&file, &sentinels);
+            let call = |args: &[&str]| file.call(args);
+            let job = HealthyJob::start(&call, &servers[0], &[]);
+            death.assert_survived_by(job, &network, &mut servers, 0)
+        })
+    });
+}
+
+fn assert_survives_in_cluster(death: Death) {
+    if !slow_tests_are_wanted() || !network::possible() {
+        return;
+    }
+    let manual = include_str!("../../docs/redis/high-availability.md");
+    let line = behind(manual, "| Redis Cluster, `cluster-node-timeout 15000`").split('`').nth(1);
+    let network = Network::new(7);
+    let mut cluster = start_cluster_with(&network, Timeouts::Default);
+    let owner = cluster.initial_master_of(KEY);
+    let urls = [owner, 3, 4].map(|host| network.address(host)).join(" ");
+    let file = ConfigFile::new(cluster.servers[0].dir(), &urls, line.expect("a line for the file"));
+    network.on(6, || {
+        let call = |args: &[&str]| file.call(args);
+        let job = HealthyJob::start(&call, &cluster.servers[0], &[]);
+        death.assert_survived_by(job, &network, &mut cluster.servers, owner).expect("a failover");
+    });
+}
+
+#[test]
+fn slow_the_advised_lease_survives_a_killed_master() {
+    assert_survives_with_sentinel(Remedy::LongerLease, Death::Killed);
+}
+
+#[test]
+fn slow_the_advised_lease_survives_a_master_that_drops_packets() {
+    assert_survives_with_sentinel(Remedy::LongerLease, Death::PacketsDropped);
+}
+
+#[test]
+fn slow_the_advised_sentinel_setting_lets_a_job_survive_a_killed_master() {
+    assert_survives_with_sentinel(Remedy::EarlierFailover, Death::Killed);
+}
+
+#[test]
+fn slow_the_advised_sentinel_setting_lets_a_job_survive_a_master_that_drops_packets() {
+    assert_survives_with_sentinel(Remedy::EarlierFailover, Death::PacketsDropped);
+}
+
+#[test]
+fn slow_the_lease_for_a_cluster_survives_a_killed_master() {
+    assert_survives_in_cluster(Death::Killed);
+}
+
+#[test]
+fn slow_the_lease_for_a_cluster_survives_a_master_that_drops_packets() {
+    assert_survives_in_cluster(Death::PacketsDropped);
+}

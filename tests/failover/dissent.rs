@@ -1,0 +1,94 @@
+//! One Sentinel that names another living master must not stop all locks. But new Sentinels beside
+//! an empty master must not outvote the one that knows the real master.
+
+use super::healthy_job::{HealthyJob, OTHER_KEY, assert_grants_locks};
+use crate::support::jobs::KEY;
+use crate::support::sentinels::{MASTER, STALL_THAT_HIDES_A_SENTINEL, Sentinel, SentinelGroup, at};
+use crate::support::wait::SOON;
+use crate::support::{Outcome, Server, stalls, wait_until};
+
+fn dissent(sentinel: &Sentinel, master: &Server) -> String {
+    format!("Sentinel {} names 127.0.0.1:{} as the master", sentinel.address(), master.port())
+}
+
+/// Makes a call that needs the answer of the dissenter, which only a stall may hide.
+fn assert_refused(call: impl Fn() -> Outcome, expect: impl Fn(Outcome) -> Outcome) {
+    stalls::until_conclusive(|| {
+        let began = std::time::Instant::now();
+        let outcome = call();
+        (outcome.code() == Some(69) || stalls::longest_since(began) < STALL_THAT_HIDES_A_SENTINEL)
+            .then(|| expect(outcome.any_output()).expect_status(69))
+    });
+}
+
+#[test]
+fn a_lone_sentinel_with_another_master_is_outvoted_and_check_names_it() {
+    let mut watched = SentinelGroup::start(2, None, None);
+    let lone = Server::start_on_port(&[]);
+    watched.sentinels[2] = watched.start_sentinel_of(&lone);
+    let call = |args: &[&str]| at(&watched.urls(), args);
+    assert_grants_locks(&call);
+    let job = HealthyJob::start(&call, &watched.servers[0], &[]);
+    call(&["check"])
+        .finish()
+        .stdout_contains(&dissent(&watched.sentinels[2], &lone))
+        .expect_status(1);
+    job.assert_survives(&watched.servers[0]);
+    assert_eq!(lone.redis.calls("eval"), 0);
+
+    let opinion = format!("{} names 127.0.0.1:{}", watched.sentinels[2].address(), lone.port());
+    at(&watched.urls_of(1..3), &["-n", "-k", KEY, "true"])
+        .finish()
+        .stderr_contains(&opinion)
+        .expect_status(69);
+}
+
+#[test]
+fn two_new_sentinels_beside_an_empty_master_do_not_outvote_the_real_one() {
+    let mut watched = SentinelGroup::start(1, None, None);
+    let old = watched.urls_of(0..1);
+    let call = |args: &[&str]| at(&old, args);
+    let job = HealthyJob::start(&call, &watched.servers[0], &[]);
+    let empty = Server::start_on_port(&[]);
+    for index in [1, 2] {
+        watched.sentinels[index] = watched.start_sentinel_of(&empty);
+    }
+    wait_until("the new Sentinels have met", SOON, || {
+        watched.sentinels[1..].iter().all(|it| it.knows(0, 2))
+    });
+    assert_refused(|| at(&watched.urls(), &["-n", "-k", KEY, "true"]).finish(), |outcome| outcome);
+    job.assert_survives(&watched.servers[0]);
+}
+
+/// Two Sentinels are gone for good, so the two that agree are no majority of four.
+#[test]
+fn the_hints_end_an_outage_by_a_dissenter_that_cannot_be_outvoted() {
+    let mut watched = SentinelGroup::start(1, None, None);
+    watched.add_sentinels(1);
+    watched.sentinels.truncate(2);
+    let lone = Server::start_on_port(&[]);
+    let dissenter = watched.start_sentinel_of(&lone);
+    let urls = format!("{} {}", watched.urls(), dissenter.address());
+    let call = |args: &[&str]| at(&urls, args);
+    let (fact, reset) = (dissent(&dissenter, &lone), "SENTINEL RESET mymaster");
+    assert_refused(
+        || call(&["-n", "-k", OTHER_KEY, "true"]).finish(),
+        |outcome| outcome.stderr_contains(&fact).stderr_contains(reset),
+    );
+    assert_refused(
+        || call(&["check"]).finish(),
+        |outcome| outcome.stdout_contains(&fact).stdout_contains(reset),
+    );
+
+    for sentinel in &watched.sentinels {
+        sentinel.redis.send(&["SENTINEL", "RESET", MASTER]);
+        wait_until("it has met the other again", SOON, || sentinel.knows(1, 2));
+    }
+    let job = HealthyJob::start(&call, &watched.servers[0], &[]);
+
+    drop(dissenter);
+    watched.add_sentinels(1);
+    let findings = at(&watched.urls(), &["check"]).finish();
+    findings.check(!findings.stdout_text().contains("sentinels"), "no finding about Sentinels");
+    job.assert_survives(&watched.servers[0]);
+}
