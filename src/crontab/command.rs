@@ -1,11 +1,13 @@
 //! The command of a crontab line: its words, its operators and its program.
 
 use super::quoting::{Quoting, WORD_ENDS, quoting_up_to_comment};
+use super::simple_command::{CommandPart, ShellOperator, SimpleCommand, is_number};
 use crate::escape::{is_plain_in_shell, unquoted};
 use crate::known_commands::shell_builtin;
 
-/// These commands only prepare the job, so the job's program comes after them.
-const PREPARATIONS: [&[u8]; 6] = [b"cd", b".", b"source", b"export", b"set", b"umask"];
+/// These commands only prepare the job, so the job's program comes after them. Keys depend on
+/// this list.
+pub(super) const PREPARATIONS: [&[u8]; 6] = [b"cd", b".", b"source", b"export", b"set", b"umask"];
 
 /// The shell starts the word that follows one of these.
 const PREFIX_WORDS: [&[u8]; 4] = [b"exec", b"time", b"!", b"{"];
@@ -16,37 +18,8 @@ pub(super) struct CronCommand<'a> {
     pub(super) tail: &'a [u8],
     /// The quoting of each byte of the code.
     quoting: Vec<Quoting>,
-    /// The words of each simple command, without the targets of redirections.
-    simple_commands: Vec<Vec<&'a [u8]>>,
+    pub(super) simple_commands: Vec<SimpleCommand<'a>>,
     operators: Vec<ShellOperator>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ShellOperator {
-    Pipe,
-    Background,
-    Redirection,
-    /// `&>`, which dash reads as `&` and `>`.
-    BashRedirection,
-    /// `;`, `&&`, `||` or a parenthesis.
-    Separator,
-}
-
-impl ShellOperator {
-    /// Returns the operator with which `code` begins, and its length.
-    const fn at_start_of(code: &[u8]) -> Option<(Self, usize)> {
-        Some(match code {
-            [b'&', b'&', ..] | [b'|', b'|', ..] => (Self::Separator, 2),
-            [b';' | b'(' | b')', ..] => (Self::Separator, 1),
-            [b'&', b'>', ..] => (Self::BashRedirection, 2),
-            [b'&', ..] => (Self::Background, 1),
-            [b'|', b'&', ..] => (Self::Pipe, 2),
-            [b'|', ..] => (Self::Pipe, 1),
-            [b'<' | b'>', b'&' | b'|', ..] => (Self::Redirection, 2),
-            [b'<' | b'>', ..] => (Self::Redirection, 1),
-            _ => return None,
-        })
-    }
 }
 
 impl<'a> CronCommand<'a> {
@@ -56,26 +29,47 @@ impl<'a> CronCommand<'a> {
             |at: usize, bytes: &[u8]| quoting[at] == Quoting::Bare && bytes.contains(&text[at]);
         let end = (0..quoting.len()).rfind(|at| !is_bare(*at, b" \t")).map_or(0, |last| last + 1);
         let (code, tail) = text.split_at(end);
-        let (mut simple_commands, mut operators, mut words) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut at, mut is_target) = (0, false);
+        let (mut simple_commands, mut operators) = (Vec::new(), Vec::new());
+        let mut current = SimpleCommand::default();
+        // Where the redirection begins whose target is the next word.
+        let mut redirection = None;
+        let mut at = 0;
         while at < end {
             let length = (at..end).take_while(|at| !is_bare(*at, WORD_ENDS)).count();
             at += if length > 0 {
-                words.extend((!is_target).then_some(&code[at..at + length]));
-                is_target = false;
+                let (word, rest) = code[at..].split_at(length);
+                current.parts.push(match (redirection.take(), rest) {
+                    (Some(start), _) => CommandPart::Redirection {
+                        operator: code[start..at].trim_ascii(),
+                        target: word,
+                    },
+                    (None, [b'<' | b'>', ..]) if is_number(word) => CommandPart::Descriptor(word),
+                    (None, _) => CommandPart::Word(word),
+                });
                 length
             } else if let Some((operator, length)) = ShellOperator::at_start_of(&code[at..]) {
                 operators.push(operator);
-                is_target =
-                    matches!(operator, ShellOperator::Redirection | ShellOperator::BashRedirection);
-                simple_commands.extend((!is_target).then(|| std::mem::take(&mut words)));
+                if matches!(operator, ShellOperator::Redirection | ShellOperator::BashRedirection) {
+                    redirection.get_or_insert(at);
+                } else {
+                    redirection = None;
+                    let next = SimpleCommand { follows: Some(operator), parts: Vec::new() };
+                    simple_commands.push(std::mem::replace(&mut current, next));
+                }
                 length
             } else {
                 1
             };
         }
-        simple_commands.push(words);
+        simple_commands.push(current);
         Self { code, tail, quoting, simple_commands, operators }
+    }
+
+    /// Behind a launcher, any path to redlock-run counts if an option follows it.
+    pub(super) fn uses_redlock_run(&self) -> bool {
+        let mut pairs = self.words().zip(self.words().skip(1));
+        self.all_names().any(|name| name == b"redlock-run")
+            || pairs.any(|(word, next)| word.ends_with(b"/redlock-run") && next.starts_with(b"-"))
     }
 
     pub(super) fn has(&self, operator: ShellOperator) -> bool {
@@ -84,7 +78,8 @@ impl<'a> CronCommand<'a> {
 
     /// The words of all simple commands, without the quotes around them.
     pub(super) fn words(&self) -> impl Iterator<Item = &'a [u8]> {
-        self.simple_commands.iter().flatten().map(|word| unquoted(word).unwrap_or(word))
+        let words = self.simple_commands.iter().flat_map(SimpleCommand::words_and_descriptors);
+        words.map(|word| unquoted(word).unwrap_or(word))
     }
 
     /// The first word, if it is the plain name or path of a program.
@@ -103,9 +98,11 @@ impl<'a> CronCommand<'a> {
     /// The base name of the program of each simple command, except for preparations such as `cd`.
     /// The name is empty if the word has a space, because such a word may contain arguments.
     pub(super) fn programs(&self) -> impl Iterator<Item = &'a [u8]> {
-        let is_program = |word: &&&[u8]| !word.contains(&b'=') && !PREFIX_WORDS.contains(word);
-        let programs =
-            self.simple_commands.iter().filter_map(move |words| words.iter().find(is_program));
+        let is_program = |word: &&[u8]| !word.contains(&b'=') && !PREFIX_WORDS.contains(word);
+        let programs = self
+            .simple_commands
+            .iter()
+            .filter_map(move |simple| simple.words_and_descriptors().find(is_program));
         programs.filter(|word| !PREPARATIONS.contains(word)).map(|word| {
             let word = unquoted(word).unwrap_or(word);
             if word.iter().any(u8::is_ascii_whitespace) { &[] } else { base_name(word) }
@@ -138,4 +135,8 @@ fn names_in(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 pub(super) fn base_name(path: &[u8]) -> &[u8] {
     path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)
+}
+
+pub(super) fn is_redlock_run(word: &[u8]) -> bool {
+    base_name(word) == b"redlock-run"
 }

@@ -1,27 +1,18 @@
 //! Wraps the command of one job in redlock-run, or says why a person has to decide.
 
-use super::command::{CronCommand, ShellOperator, base_name};
+use super::command::CronCommand;
+use super::entries::{CronEntry, CronVariables, DEFAULT_SHELL};
+use super::hazards::{LockEscape, has_continuation, has_unescaped_percent, lock_escape};
+use super::launchers::is_shell;
 use super::line::JobColumns;
 use crate::escape::{shell_option, shell_word, single_quoted};
-use crate::known_commands::{place_of_clients_work, shell_builtin};
-use crate::schedule::{CronExpression, ExpressionError};
-use std::time::Duration;
+use crate::schedule::ExpressionError;
 
 /// Debian's cron ignores a whole crontab that has a longer command.
 pub const MAX_CRON_COMMAND_BYTES: usize = 998;
 
-/// The default shell of cron, and the only shell of our `-c`.
-const DEFAULT_SHELL: &[u8] = b"/bin/sh";
-
-/// The shells that take all text between single quotes literally. fish and csh do not.
-const POSIX_SHELLS: [&[u8]; 7] = [b"sh", b"ash", b"bash", b"dash", b"ksh", b"mksh", b"zsh"];
-const SHELLS_WITH_BASH_REDIRECTION: [&[u8]; 2] = [b"bash", b"zsh"];
-
 const TESTS: [&[u8]; 5] = [b"test", b"[", b"[[", b"if", b"command"];
-const DISPATCHERS: [&[u8]; 3] = [b"run-parts", b"schedule:run", b"cron:run"];
-
-/// A time in 2027, in milliseconds. Any time shows whether a schedule has ticks at all.
-const SOME_TIME: u64 = 1_800_000_000_000;
+const DISPATCHERS: [&[u8]; 2] = [b"run-parts", b"cron:run"];
 
 /// Why a line stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,48 +26,26 @@ pub enum ReasonToLeave {
     Percent,
     /// The line ends with a backslash, which only some crons take for a continuation.
     Continuation,
-    Background,
-    BashRedirection,
-    Client {
-        place: &'static str,
-    },
+    Escape(LockEscape),
     Dispatcher,
+    /// The dispatcher of Laravel, which has locks of its own.
+    LaravelDispatcher,
     UnknownShell,
     TooLong,
 }
 
-/// What the variables above a job have set.
-pub(super) struct CronVariables<'a> {
-    shell: &'a [u8],
-    pub(super) path: &'a [u8],
-    zone: Option<&'a [u8]>,
-}
-
-impl<'a> CronVariables<'a> {
-    pub(super) const DEFAULT: Self =
-        Self { shell: DEFAULT_SHELL, path: b"/usr/bin:/bin", zone: None };
-
-    pub(super) fn set(&mut self, name: &[u8], value: &'a [u8]) {
-        match name {
-            b"SHELL" => self.shell = value,
-            b"PATH" => self.path = value,
-            b"CRON_TZ" | b"TZ" => self.zone = Some(value),
-            _ => {}
-        }
-    }
-}
-
 /// Returns the job's new command, with any comment.
 pub(super) fn wrap(
-    job: &JobColumns<'_>,
-    command: &CronCommand<'_>,
-    variables: &CronVariables<'_>,
+    entry: &CronEntry<'_>,
+    time_limit: Option<&str>,
     key: &str,
 ) -> Result<Vec<u8>, ReasonToLeave> {
-    check_columns(job)?;
+    let CronEntry { columns, command, variables, .. } = entry;
+    check_columns(columns)?;
     check_command(command, variables)?;
-    let (times, key) = (&job.times, shell_option("--key", key.as_bytes()));
-    let mut wrapped = format!("redlock-run --schedule '{times}' {key} ").into_bytes();
+    let (times, key) = (&columns.times, shell_option("--key", key.as_bytes()));
+    let limit = time_limit.map(|time| format!("--time-limit {time} ")).unwrap_or_default();
+    let mut wrapped = format!("redlock-run --schedule '{times}' {limit}{key} ").into_bytes();
     wrapped.extend(arguments_for(command, variables.shell)?);
     // Directly behind the closing quote, a `#` would begin no comment.
     wrapped.extend(command.tail.starts_with(b"#").then_some(b' '));
@@ -90,7 +59,7 @@ fn arguments_for(command: &CronCommand<'_>, shell: &[u8]) -> Result<Vec<u8>, Rea
         return Ok([b"-- ", command.code].concat());
     }
     let word = shell_word(shell);
-    if !POSIX_SHELLS.contains(&base_name(shell)) || !passes_every_cron(&word) {
+    if !is_shell(shell) || !passes_every_cron(&word) {
         return Err(ReasonToLeave::UnknownShell);
     }
     let option = if shell == DEFAULT_SHELL { "-c ".into() } else { format!("-- {word} -c ") };
@@ -103,57 +72,33 @@ pub(super) fn passes_every_cron(text: &str) -> bool {
 }
 
 fn check_columns(job: &JobColumns<'_>) -> Result<(), ReasonToLeave> {
-    check_times(&job.times).map_err(ReasonToLeave::Times)?;
-    if job.user.is_none_or(is_user_name) { Ok(()) } else { Err(ReasonToLeave::InvalidUser) }
-}
-
-fn check_times(times: &str) -> Result<(), ExpressionError> {
-    // `--schedule` takes a no-break space for a space, but cron does not.
-    if let Some(foreign) = times.chars().find(|c| !c.is_ascii() || c.is_control()) {
-        return Err(ExpressionError::Character(foreign));
-    }
-    let schedule = CronExpression::parse(times)?.in_zone(jiff::tz::TimeZone::UTC);
-    schedule.tick_for_process_start(SOME_TIME, Duration::ZERO).map(drop)
-}
-
-fn is_user_name(word: &[u8]) -> bool {
-    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.@".contains(byte);
-    word.iter().all(is_allowed) && !word.starts_with(b"-") && shell_builtin(word).is_none()
+    job.parse_times()
+        .and_then(|times| times.check_that_it_has_ticks())
+        .map_err(ReasonToLeave::Times)?;
+    if job.has_invalid_user() { Err(ReasonToLeave::InvalidUser) } else { Ok(()) }
 }
 
 fn check_command(
     command: &CronCommand<'_>,
     variables: &CronVariables<'_>,
 ) -> Result<(), ReasonToLeave> {
-    let knows_bash_redirection = SHELLS_WITH_BASH_REDIRECTION.contains(&base_name(variables.shell));
     Err(if matches!(command.code, [] | [b'-' | b'*', ..]) {
         ReasonToLeave::NoCommand
     } else if command.all_names().any(|name| DISPATCHERS.contains(&name)) {
         ReasonToLeave::Dispatcher
-    } else if let Some(place) = command.unquoted_names().find_map(place_of_clients_work) {
-        ReasonToLeave::Client { place }
+    } else if command.all_names().any(|name| name == b"schedule:run") {
+        ReasonToLeave::LaravelDispatcher
+    } else if let Some(escape) = lock_escape(command, variables.shell) {
+        ReasonToLeave::Escape(escape)
     } else if command.programs().next().is_some_and(|name| TESTS.contains(&name)) {
         ReasonToLeave::Test
     } else if has_unescaped_percent(command.code) {
         ReasonToLeave::Percent
-    } else if command.tail.is_empty() && ends_with_escape(command.code) {
+    } else if has_continuation(command) {
         ReasonToLeave::Continuation
-    } else if command.has(ShellOperator::Background) {
-        ReasonToLeave::Background
-    } else if command.has(ShellOperator::BashRedirection) && !knows_bash_redirection {
-        ReasonToLeave::BashRedirection
     } else if variables.zone.is_some() {
         ReasonToLeave::TimeZone
     } else {
         return Ok(());
     })
-}
-
-/// Cron knows no quotes, so only a backslash protects a `%`.
-fn has_unescaped_percent(code: &[u8]) -> bool {
-    code.rsplit(|byte| *byte == b'%').skip(1).any(|before| !ends_with_escape(before))
-}
-
-fn ends_with_escape(text: &[u8]) -> bool {
-    text.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
 }

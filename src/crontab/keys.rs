@@ -3,28 +3,38 @@
 use super::command::CronCommand;
 use super::job::passes_every_cron;
 use super::line::JobColumns;
+use super::name::{job_name, program_name};
 use crate::escape::{shell_word, unquoted};
 use crate::key::{Key, KeyError};
 use crate::schedule::stable_hash;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A longer name would widen the table of `status`.
-const MAX_NAME_BYTES: usize = 32;
-
-/// The text with which all new keys of a crontab begin.
-pub struct KeyPrefix(String);
+/// The text with which all new keys of a crontab begin, and the rule for the name behind it.
+pub struct KeyPrefix {
+    text: String,
+    name_of: fn(&CronCommand<'_>) -> Option<String>,
+}
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
-    #[error("the prefix must not be empty")]
+    #[error("must not be empty")]
     Empty,
-    #[error("the prefix must not contain %, #, *, ?, a quote, a backslash or a control character")]
+    #[error("must not contain %, #, *, ?, a quote, a backslash or a control character")]
     Character,
     #[error(transparent)]
     Key(#[from] KeyError),
 }
 
 impl KeyPrefix {
+    /// The prefix for `--name`.
+    pub fn of_name(name: &str) -> Result<Self, PrefixError> {
+        if name.is_empty() {
+            return Err(PrefixError::Empty);
+        }
+        Ok(Self { name_of: job_name, ..Self::new(&format!("{name}-"))? })
+    }
+
+    /// The prefix for `--prefix`.
     pub fn new(text: &str) -> Result<Self, PrefixError> {
         if text.is_empty() {
             return Err(PrefixError::Empty);
@@ -34,7 +44,7 @@ impl KeyPrefix {
             return Err(PrefixError::Character);
         }
         Key::new(format!("{text}job").into_bytes())?;
-        Ok(Self(text.into()))
+        Ok(Self { text: text.into(), name_of: program_name })
     }
 }
 
@@ -56,12 +66,13 @@ impl<'a> JobKeys<'a> {
         self.taken.extend(values.map(|value| unquoted(value).unwrap_or(value)));
     }
 
-    /// Returns the prefix, the program's name and a hash, and a number if that key is in use. The
+    /// Returns the prefix, the job's name and a hash, and a number if that key is in use. The
     /// hash has only 16 bits, so that it cannot confirm a guess at a password in the command.
     pub(super) fn new_key(&mut self, job: &JobColumns<'_>, command: &CronCommand<'_>) -> String {
         let columns = [job.times.as_bytes(), job.user.unwrap_or_default(), command.code];
         let hash = stable_hash(columns.into_iter()) & 0xffff;
-        let first = format!("{}{}-{hash:04x}", self.prefix.0, name_of(command).unwrap_or("job"));
+        let name = (self.prefix.name_of)(command).unwrap_or_else(|| "job".into());
+        let first = format!("{}{name}-{hash:04x}", self.prefix.text);
         let count = self.counts.entry(first.clone()).or_default();
         loop {
             *count += 1;
@@ -71,11 +82,4 @@ impl<'a> JobKeys<'a> {
             }
         }
     }
-}
-
-fn name_of<'a>(command: &CronCommand<'a>) -> Option<&'a str> {
-    let name = command.programs().next()?;
-    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
-    let is_name = *name.first()? != b'-' && name.iter().all(is_allowed);
-    str::from_utf8(&name[..name.len().min(MAX_NAME_BYTES)]).ok().filter(|_| is_name)
 }

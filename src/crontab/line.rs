@@ -1,6 +1,8 @@
 //! Splits a crontab into lines, and a line into its columns, as cron does.
 
 use crate::escape::unquoted;
+use crate::known_commands::shell_builtin;
+use crate::schedule::{CronExpression, ExpressionError};
 
 /// Which columns the jobs of a crontab have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +79,21 @@ impl<'a> JobColumns<'a> {
             columns.by_ref().take(time_fields).map(String::from_utf8_lossy).collect();
         let user = if format == CrontabFormat::System { columns.next() } else { None };
         Self { head: &line[..line.len() - rest.len()], times: times.join(" "), user, command: rest }
+    }
+
+    pub(super) fn parse_times(&self) -> Result<CronExpression, ExpressionError> {
+        // `--schedule` takes a no-break space for a space, but cron does not.
+        if let Some(foreign) = self.times.chars().find(|c| !c.is_ascii() || c.is_control()) {
+            return Err(ExpressionError::Character(foreign));
+        }
+        CronExpression::parse(&self.times)
+    }
+
+    pub(super) fn has_invalid_user(&self) -> bool {
+        let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.@".contains(byte);
+        self.user.is_some_and(|user| {
+            !user.iter().all(is_allowed) || user.starts_with(b"-") || shell_builtin(user).is_some()
+        })
     }
 }
 

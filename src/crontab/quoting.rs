@@ -29,9 +29,9 @@ enum OpenConstruct {
 /// Debian's cron turns `\\` into `\`, and other crons do not. If that decides whether a `#` begins a
 /// comment, the text counts as a part of the command, so that the shell still gets to decide.
 pub(super) fn quoting_up_to_comment(command: &[u8]) -> Vec<Quoting> {
-    let mut quoting = scan(command);
+    let (mut quoting, _) = scan(command);
     let on_debian = with_single_backslashes(command);
-    if scan(&on_debian).len() != with_single_backslashes(&command[..quoting.len()]).len() {
+    if scan(&on_debian).0.len() != with_single_backslashes(&command[..quoting.len()]).len() {
         quoting.resize(command.len(), Quoting::Quoted);
     }
     quoting
@@ -42,7 +42,40 @@ fn with_single_backslashes(text: &[u8]) -> Vec<u8> {
     runs.flat_map(|run| run.iter().step_by(2)).copied().collect()
 }
 
-fn scan(command: &[u8]) -> Vec<Quoting> {
+/// Whether a quote or a substitution is not closed, however cron treats `\\`.
+pub(super) fn has_open_quote(command: &[u8]) -> bool {
+    [command, &with_single_backslashes(command)].iter().all(|text| !scan(text).1.is_empty())
+}
+
+/// Whether `value` has a variable or a substitution, so that only the shell knows what it will be.
+pub fn has_expansion(value: &[u8]) -> bool {
+    value.contains(&b'$') || value.contains(&b'`')
+}
+
+/// Removes the quotes and backslashes from `word` as the shell does, but expands nothing.
+pub(super) fn without_quotes(mut word: &[u8]) -> Vec<u8> {
+    use OpenConstruct::{DoubleQuotes, SingleQuotes};
+    let mut value = Vec::with_capacity(word.len());
+    let mut open = Vec::new();
+    while !word.is_empty() {
+        let (depth, outermost) = (open.len(), open.first().copied());
+        let (piece, rest) = word.split_at(read_next(word, &mut open).0);
+        match (outermost, piece) {
+            _ if depth > 1 => value.extend(piece),
+            (None | Some(SingleQuotes), b"'") | (None | Some(DoubleQuotes), b"\"") => {}
+            (None, [b'\\', byte])
+            | (Some(DoubleQuotes), [b'\\', byte @ (b'"' | b'\\' | b'$' | b'`')]) => {
+                value.push(*byte)
+            }
+            _ => value.extend(piece),
+        }
+        word = rest;
+    }
+    value
+}
+
+/// Returns the quoting up to the comment, and the constructs that are still open there.
+fn scan(command: &[u8]) -> (Vec<Quoting>, Vec<OpenConstruct>) {
     let mut quoting = Vec::with_capacity(command.len());
     let mut open = Vec::new();
     let mut begins_word = true;
@@ -54,7 +87,7 @@ fn scan(command: &[u8]) -> Vec<Quoting> {
         quoting.extend(std::iter::repeat_n(kind, length));
         begins_word = kind == Quoting::Bare && WORD_ENDS.contains(byte);
     }
-    quoting
+    (quoting, open)
 }
 
 /// Reads the byte, or the pair of bytes, with which `rest` begins, and opens or closes a construct.
@@ -99,7 +132,18 @@ const fn quoting_within(construct: Option<OpenConstruct>) -> Quoting {
 
 #[cfg(test)]
 mod tests {
-    use super::{Quoting, quoting_up_to_comment};
+    use super::{Quoting, quoting_up_to_comment, without_quotes};
+
+    #[test]
+    fn a_word_loses_only_its_own_quotes() {
+        for (word, value) in [
+            (r"'it'\''s'\ a", "it's a"),
+            (r#""a\"\b'"'\"'"#, r#"a"\b'\""#),
+            (r#""$(a "b")"`c 'd'`"#, r#"$(a "b")`c 'd'`"#),
+        ] {
+            assert_eq!(without_quotes(word.as_bytes()), value.as_bytes(), "{word}");
+        }
+    }
 
     #[test]
     fn each_byte_in_front_of_the_comment_has_its_quoting() {

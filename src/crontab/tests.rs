@@ -1,16 +1,19 @@
 //! Tables of lines, and of what a conversion makes of them.
 
 use super::CrontabFormat::{self, System, User};
-use super::{JobConversion, KeyPrefix, ReasonToLeave as Reason, UnexpectedUserColumn, convert};
+use super::{
+    Caveat, Conversion, CrontabTool, JobConversion, KeyPrefix, LockEscape, ReasonToLeave as Reason,
+    UnexpectedUserColumn, convert,
+};
 use crate::schedule::ExpressionError;
 
-fn prefix() -> KeyPrefix {
-    KeyPrefix::new("p-").expect("a prefix")
+fn with_prefix() -> Conversion {
+    Conversion { prefix: KeyPrefix::new("p-").expect("a prefix"), time_limit: None }
 }
 
 /// The new text, and what has become of its last job.
 fn converted(crontab: &str, format: CrontabFormat) -> (String, JobConversion<'_>) {
-    let mut result = convert(crontab.as_bytes(), format, &prefix()).expect("a crontab");
+    let mut result = convert(crontab.as_bytes(), format, &with_prefix()).expect("a crontab");
     (String::from_utf8(result.text).expect("UTF-8"), result.jobs.pop().expect("a job").1)
 }
 
@@ -49,7 +52,7 @@ fn the_whole_command_gets_inside_the_lock() {
 
 #[test]
 fn a_line_that_needs_a_decision_stays() {
-    let container = || Reason::Client { place: "inside the container" };
+    let container = || Reason::Escape(LockEscape::Client { place: "inside the container" });
     for (crontab, format, reason) in [
         ("@reboot a", User, Reason::Times(ExpressionError::Reboot)),
         ("0 0 31 2 * a", User, Reason::Times(ExpressionError::Never)),
@@ -67,14 +70,15 @@ fn a_line_that_needs_a_decision_stays() {
         ("@daily a '%'", User, Reason::Percent),
         (r"@daily a \% \\%", User, Reason::Percent),
         (r"@daily a \", User, Reason::Continuation),
-        ("@daily (a&) && b", User, Reason::Background),
-        ("@daily a &>b", User, Reason::BashRedirection),
+        ("@daily (a&) && b", User, Reason::Escape(LockEscape::Background)),
+        ("@daily a &>b", User, Reason::Escape(LockEscape::BashRedirection)),
         ("@daily sudo /usr/bin/podman ps", User, container()),
         ("@daily ./kubectl", User, container()),
         ("@daily a \"$(docker ps)\"", User, container()),
-        ("@daily a|ssh b", User, Reason::Client { place: "on the other host" }),
+        ("@daily a|ssh b", User, Reason::Escape(LockEscape::Client { place: "on the other host" })),
         ("@daily root cd / && run-parts a", System, Reason::Dispatcher),
         ("@daily su -c 'magento cron:run'", User, Reason::Dispatcher),
+        ("@daily php artisan schedule:run", User, Reason::LaravelDispatcher),
         ("SHELL=/usr/bin/fish\n@daily a; b", User, Reason::UnknownShell),
     ] {
         assert_eq!(
@@ -137,7 +141,51 @@ fn equal_lines_get_different_keys_also_beside_converted_ones() {
 }
 
 #[test]
-fn a_command_named_root_stops_the_conversion() {
-    let result = convert(b"@daily app a\n@reboot root b", User, &prefix());
-    assert_eq!(result.err(), Some(UnexpectedUserColumn { line: 2 }));
+fn a_command_named_like_a_user_stops_the_conversion() {
+    for user in ["root", "www-data", "nobody", "ubuntu", "ec2-user"] {
+        let crontab = format!("@daily app a\n@reboot {user} b");
+        let result = convert(crontab.as_bytes(), User, &with_prefix());
+        assert_eq!(result.err(), Some(UnexpectedUserColumn { line: 2, user }));
+    }
+}
+
+#[test]
+fn the_mark_applies_to_its_own_line_or_to_the_one_directly_below() {
+    for crontab in [
+        "@daily a # redlock-run: ignore",
+        "@reboot a\t#redlock-run:ignore, it's local",
+        "@daily a # logs # redlock-run: ignore",
+        "@daily /bin/bash -l -c 'a # redlock-run: ignore'",
+        "  # redlock-run: ignore because of the input\n@daily a %b",
+    ] {
+        assert_eq!(converted(crontab, User), (format!("{crontab}\n"), JobConversion::Ignored));
+    }
+    for crontab in [
+        "@daily a # redlock-run: ignored",
+        "@daily a '# redlock-run: ignore'",
+        "# redlock-run: ignore\n\n@daily a",
+        "# redlock-run: ignore\n@daily a\n@daily b",
+        "@daily a # redlock-run: ignore\n@daily b",
+        "# @daily a # redlock-run: ignore\n@daily b",
+    ] {
+        assert!(matches!(converted(crontab, User).1, JobConversion::Wrapped(_)), "{crontab}");
+    }
+}
+
+#[test]
+fn a_job_of_its_own_host_or_of_a_tool_has_a_caveat() {
+    let by = |tool| Some(Caveat::OverwrittenBy(tool));
+    for (crontab, caveat) in [
+        ("@daily nice /usr/sbin/logrotate a", Some(Caveat::ConcernsOwnHost)),
+        ("@daily a /etc/certbot", None),
+        ("# Begin Whenever generated tasks\n@daily a\n\n@daily b", by(CrontabTool::Whenever)),
+        ("# Begin Whenever\n@daily a\n# End Whenever\n@daily b", None),
+        ("#Ansible: a\n@daily a", by(CrontabTool::Ansible)),
+        ("#Ansible: a\n@daily a\n@daily b", None),
+        ("# Puppet Name: a\nA=1\n@daily a", by(CrontabTool::Puppet)),
+        ("@daily a # django-cronjobs for shop", by(CrontabTool::DjangoCrontab)),
+    ] {
+        let JobConversion::Wrapped(job) = converted(crontab, User).1 else { panic!("{crontab}") };
+        assert_eq!(job.caveats, Vec::from_iter(caveat), "{crontab}");
+    }
 }

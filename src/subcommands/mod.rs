@@ -1,10 +1,10 @@
-//! The subcommands, one module each. They share `lookup`, which finds and reads locks,
-//! `redis_access` and `stdout`.
+//! The subcommands, one module each, except that `crontab` has two. They share `lookup`, which
+//! finds and reads locks, `redis_access` and `stdout`.
 
 mod acquire;
 mod check;
 mod complete;
-mod convert_crontab;
+mod crontab;
 mod forget;
 mod lookup;
 mod man;
@@ -43,7 +43,8 @@ fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
         Subcommand::Pause(args) => pause::pause(args),
         Subcommand::Resume(args) => resume::resume(args),
         Subcommand::Forget(args) => forget::forget(args),
-        Subcommand::ConvertCrontab(args) => convert_crontab::convert_crontab(args),
+        Subcommand::ConvertCrontab(args) => crontab::convert_crontab(args),
+        Subcommand::CheckCrontab(args) => crontab::check_crontab(args),
         Subcommand::Completions(args) => print(completion_script(args.shell)),
         Subcommand::Man => print(man::render_man_page()?),
     }

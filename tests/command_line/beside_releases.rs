@@ -7,14 +7,16 @@ use std::time::Duration;
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP, SIGTERM};
 use serde_json::Value;
 
+use super::check_crontab::random_command;
 use super::compatibility::{Release, releases};
 use super::keep_alive::KeptAlive;
 use crate::lock::waiters::{Waiters, all_succeed};
 use crate::support::jobs::{Gate, KEY, SLEEPS, holding, zone_at_three};
 use crate::support::past::pass;
+use crate::support::rng::Rng;
 use crate::support::scratch::program;
 use crate::support::wait::{SOON, stays};
-use crate::support::{Run, Server, wait_until};
+use crate::support::{JobDir, Run, Server, wait_until};
 
 #[test]
 fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
@@ -331,5 +333,31 @@ fn a_lock_delay_protects_a_step_of_1_2_0_until_its_release() {
         run(&["release", "--token", token.trim(), KEY]).finish().any_output().expect_status(79);
         assert!(!server.redis.get(KEY).is_some_and(|value| value.contains("delay_for")));
         waiter.finish().any_output().expect_status(0);
+    }
+}
+
+/// People may convert during a build, so a changed key would run a job twice during an upgrade.
+#[test]
+fn a_conversion_with_prefix_prints_the_lines_of_each_release() {
+    let (dir, mut rng) = (JobDir::new(), Rng::new(1, 0));
+    let random: String =
+        (0..2000).map(|_| format!("@daily {}", random_command(&mut rng)) + "\n").collect();
+    dir.script("crontab", &(random + include_str!("../fixtures/crontab")));
+    for old in releases() {
+        if !Run::of(&old.program, ["--help"]).finish().stdout_text().contains("convert-crontab") {
+            continue;
+        }
+        for format in [None, Some("--system")] {
+            let args =
+                ["convert-crontab", "--prefix", "shop-", "crontab"].into_iter().chain(format);
+            let convert =
+                |program: &Path| Run::of(program, args.clone()).in_dir(dir.path()).finish();
+            let lines = convert(&old.program).stdout_text();
+            assert!(lines.matches(" --key shop-").count() > 100, "{lines}");
+            convert(program().as_ref())
+                .stdout(lines)
+                .stderr_contains("only one host")
+                .expect_status(1);
+        }
     }
 }

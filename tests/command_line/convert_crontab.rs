@@ -10,7 +10,7 @@ use crate::support::run::path_with_the_program;
 use crate::support::{JobDir, Outcome, Run, Server, program, trials};
 
 const CRONTAB: &str = include_str!("../fixtures/crontab");
-const CONVERT: [&str; 3] = ["convert-crontab", "--prefix", "shop-"];
+const CONVERT: [&str; 3] = ["convert-crontab", "--name", "shop"];
 
 fn convert(crontab: impl AsRef<[u8]>) -> Outcome {
     let dir = JobDir::new();
@@ -134,10 +134,10 @@ fn each_cause_has_one_message_without_arguments() {
         "line 32: on this host, the command's first word is no program",
         "line 35: this host has no redlock-run",
         "32 jobs will now run on only one host",
-        "--time-limit",
     ];
     assert!(facts.len() == expected.len() && !messages.contains("secret"), "{messages}");
     assert!(facts.iter().zip(expected).all(|(fact, part)| fact.contains(part)), "{messages}");
+    assert!(messages.contains("a --time-limit") && messages.contains("needs -n"), "{messages}");
     convert("@daily app a | b").any_output().expect_status(0);
     let cronic = convert("@daily cronic a").stdout_contains("-- cronic a");
     cronic.stderr_contains("move cronic in front").expect_status(0);
@@ -158,7 +158,10 @@ fn a_file_from_windows_gives_the_result_of_a_clean_one() {
 #[test]
 fn bad_input_gets_one_message_and_no_output() {
     for (line, message, code) in [
-        ("redlock-run convert-crontab", "as in --prefix shop-", 64),
+        ("redlock-run convert-crontab", "as in --name shop", 64),
+        ("redlock-run convert-crontab --name ''", "must not be empty", 64),
+        ("$convert --prefix shop-", "cannot be combined", 64),
+        ("$convert --time-limit 0", "more than 0", 64),
         ("redlock-run convert-crontab --prefix ''", "must not be empty", 64),
         ("redlock-run convert-crontab --prefix 5%", "must not contain %", 64),
         ("$convert --key job", "--key", 64),
@@ -183,4 +186,34 @@ fn on_a_terminal_it_says_how_to_call_it() {
     let mut terminal = Pty::spawn(Run::without_url(CONVERT).into_command());
     terminal.read_until("crontab -l | redlock-run convert-crontab");
     assert_eq!(terminal.wait().code(), Some(64));
+}
+
+#[test]
+fn remarks_name_their_lines_and_leave_the_exit_code_alone() {
+    let crontab = "@daily flock /a b\n@daily df\n#Ansible: c\n@daily flock -n /a c\n@reboot d # redlock-run: ignore";
+    convert(crontab)
+        .stdout_contains("\n@reboot d #")
+        .stderr_contains("lines 1, 4: these jobs share a flock file")
+        .stderr_contains("line 2: the job probably concerns its own host")
+        .stderr_contains("line 4: Ansible will write the old line again")
+        .expect_status(0);
+}
+
+#[test]
+fn a_new_line_has_the_time_limit_and_its_messages_name_the_lock() {
+    let run = Run::without_url(CONVERT.iter().chain(&["--time-limit", "50 ms"]));
+    let line = run.stdin_bytes(b"@daily cd / && nice tail -f /dev/null").finish().stdout_text();
+    assert!(line.contains(" --time-limit 50ms --key shop-tail-"), "{line}");
+    let key = line.split(' ').find(|word| word.starts_with("shop-")).expect("a key");
+    let job = format!("the job of lock '{key}'");
+    let mut server = Server::start();
+    let url = server.url();
+    let start = |options: &str| {
+        let command = command_of(&line).replace("--key", &format!("{options} --key"));
+        Run::of("sh", ["-c", &command]).env("REDLOCK_RUN_URL", &url).finish()
+    };
+    start("").stderr_contains(&format!("{job} (pid ")).expect_status(124);
+    start("-v").stderr_contains(&format!("{job} was run by")).expect_status(75);
+    server.kill();
+    start("-n").stderr_contains(&format!("{job} was not run")).expect_status(69);
 }

@@ -101,16 +101,16 @@ fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
     });
 }
 
-/// The line of the README's crontab, as cron runs it, with `job` in place of the README's.
+/// A line of the example crontab, as cron runs it, with `job` in place of the example's.
 fn crontab_line(job: &Path) -> String {
-    let readme = include_str!("../../README.md");
-    let line = readme.lines().find(|line| line.starts_with("0 3 * * *")).expect("a crontab");
+    let example = include_str!("../../examples/cron/crontab");
+    let line = example.lines().find(|line| line.starts_with("0 3 * * *")).expect("a crontab");
     let (_, options) = line.split_once("redlock-run ").expect("a redlock-run command");
     let options = options.strip_suffix("backup").expect("the job at the end of the line");
     format!("redlock-run {options}{}", job.display())
 }
 
-/// Runs the README's crontab line on two hosts at once, each with a local Redis. `SHARED` in
+/// Runs the example's crontab line on two hosts at once, each with a local Redis. `SHARED` in
 /// `settings` stands for the address of a Redis that both can reach. Returns the outcomes and how
 /// many times the job ran.
 fn on_two_hosts(settings: &str) -> ([Outcome; 2], usize) {

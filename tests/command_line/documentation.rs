@@ -1,6 +1,7 @@
 //! Runs every command in the documentation, and checks that links work and the reference is
 //! complete.
 
+mod crontabs;
 mod messages;
 mod moving;
 mod procedures;
@@ -22,7 +23,7 @@ use crate::support::{JobDir, Outcome, Run, Server, tools};
 const HOME: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Other programs that the commands call. Each is replaced by a stub that logs the call.
-const STUBS: [&str; 23] = [
+const STUBS: [&str; 24] = [
     "bin/redis-server",
     "bin/chgrp",
     "bin/chmod",
@@ -33,6 +34,7 @@ const STUBS: [&str; 23] = [
     "bin/report",
     "bin/bill",
     "bin/curl",
+    "bin/logrotate",
     "bin/systemctl",
     "bin/apt",
     "bin/cargo",
@@ -82,8 +84,8 @@ fn section(path: &str, heading: &str) -> String {
     below.split("\n##").next().unwrap_or_default().into()
 }
 
-/// The sections whose code blocks need more than a fresh Redis. `moving` and `procedures` run them.
-const PROCEDURES: [(&str, &str); 8] = [
+/// The sections whose code blocks need more than a fresh Redis. The submodules run them.
+const PROCEDURES: [(&str, &str); 9] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
@@ -91,6 +93,7 @@ const PROCEDURES: [(&str, &str); 8] = [
     ("docs/redis/restart-and-move.md", "If the new server cannot copy the old one"),
     ("docs/redis/tls-and-acl.md", "Log in with short-lived tokens"),
     ("docs/guide/cron.md", "Convert a crontab"),
+    ("docs/guide/cron.md", "Check the result"),
     ("docs/reference/commands.md", "Pause a daemon"),
 ];
 
@@ -280,7 +283,8 @@ fn check_crontab_entry(reader: &Reader, entry: &str) {
     let command = entry.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
     if !command.contains("--schedule") {
         // A monitoring entry: it needs successful scheduled runs to report on.
-        let runs = "for key in nightly report; do redlock-run --schedule '0 3 * * *' --key $key -- true; done";
+        reader.dir.script("crontab", entry);
+        let runs = "for key in nightly report shop-sync; do redlock-run --schedule '0 3 * * *' --key $key -- true; done";
         reader.run(runs).any_output().expect_status(0);
     }
     for _ in 0..2 {

@@ -10,6 +10,8 @@ mod bad_input;
 mod beside_releases;
 /// `check`.
 mod check;
+/// `check-crontab`.
+mod check_crontab;
 /// Messages and questions where `CI` is set.
 mod ci_terminal;
 /// Arguments, durations, precedence.

@@ -107,7 +107,7 @@ fn a_late_run_says_which_tick_it_is_for() {
     let late = format!(" late, for the tick {} (UTC)\n", tick.display_with_offset(Offset::UTC));
     run(&[])
         .stdout("ran\n")
-        .stderr_contains("running 'sh' 11h")
+        .stderr_contains("running the job of lock 'job' 11h")
         .stderr_contains(&late)
         .expect_status(0);
     run(&[]).expect_status(0);

@@ -30,6 +30,7 @@ pub(crate) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString]
         | Subcommand::Acquire(_)
         | Subcommand::Pause(_)
         | Subcommand::ConvertCrontab(_)
+        | Subcommand::CheckCrontab(_)
         | Subcommand::Completions(_)
         | Subcommand::Man => &[],
     }

@@ -102,7 +102,8 @@ fn synopsis_section() -> Roff {
         "pause [--for TIME] [--wait TIME] [OPTIONS] KEY...",
         "resume [OPTIONS] KEY...",
         "forget [OPTIONS] KEY...",
-        "convert-crontab --prefix TEXT [--system] [FILE]",
+        "convert-crontab --name NAME [OPTIONS] [FILE]",
+        "check-crontab [--system] [FILE]",
         "completions SHELL",
         "man",
     ] {

@@ -3,74 +3,91 @@
 
 use crate::config::find_executable_in;
 use crate::crontab::{
-    CrontabFormat, JobConversion, MAX_CRON_COMMAND_BYTES, ReasonToLeave, WrappedJob,
+    Caveat, Conversion, ConvertedCrontab, CrontabFormat, CrontabTool, IGNORE_MARK, JobConversion,
+    MAX_CRON_COMMAND_BYTES, ReasonToLeave, WrappedJob,
 };
 use crate::schedule::ExpressionError;
 use crate::stderr::Message;
+use crate::subcommands::crontab::wording::{
+    NESTED_LOCK_HINT, NO_JOB, USER_COLUMN_HINT, count_jobs, describe_escape, describe_percent,
+    mark_hint,
+};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-
-const NEXT_STEPS: &str = "next, give each job a --time-limit in front of its --key, and run redlock-run check on each host";
 
 /// What there is to say about a line.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum LineRemark {
     AlreadyWrapped,
-    Left { why: String, hint: String },
-    Pipe,
-    Cronic,
+    Left {
+        why: String,
+        hint: Option<String>,
+    },
+    Caveat(Caveat),
+    /// The number tells the files apart.
+    SharedFlock(usize),
     ProgramNotInPath,
     WrapperNotInPath,
 }
 
 pub(super) fn describe_conversion(
-    jobs: &[(usize, JobConversion<'_>)],
+    converted: &ConvertedCrontab<'_>,
     format: CrontabFormat,
+    conversion: &Conversion,
 ) -> String {
     let mut lines_by_remark = BTreeMap::<_, Vec<_>>::new();
-    for (line, job) in jobs {
+    for (line, job) in &converted.jobs {
         for remark in remarks_on(job) {
             lines_by_remark.entry(remark).or_default().push(*line);
         }
     }
+    lines_by_remark
+        .extend((0..).map(LineRemark::SharedFlock).zip(converted.lines_sharing_flock.clone()));
     // The lines that need a decision come first, in the order of the file.
     let mut remarks = Vec::from_iter(lines_by_remark);
     remarks.sort_by_key(|(remark, lines)| (!matches!(remark, LineRemark::Left { .. }), lines[0]));
     let remarks = remarks
         .iter()
         .map(|(remark, lines)| format!("{}: {}", name_lines(lines), remark.describe(format)));
-    remarks.chain([summary(jobs)]).collect::<Vec<_>>().join("\n")
+    remarks.chain([summary(&converted.jobs, conversion)]).collect::<Vec<_>>().join("\n")
 }
 
-fn summary(jobs: &[(usize, JobConversion<'_>)]) -> String {
+fn summary(jobs: &[(usize, JobConversion<'_>)], conversion: &Conversion) -> String {
     let wrapped =
         match jobs.iter().filter(|(_, job)| matches!(job, JobConversion::Wrapped(_))).count() {
-            0 if jobs.is_empty() => return "the input contains no job".into(),
+            0 if jobs.is_empty() => return NO_JOB.into(),
             0 => return "no job was converted".into(),
-            1 => "1 job".to_owned(),
-            count => format!("{count} jobs"),
+            count => count_jobs(count),
         };
-    let hint = "after the last conversion, put back the old line of each job that concerns its own host, such as log rotation or a watchdog";
-    let message = Message::new(format!("{wrapped} will now run on only one host")).hint(hint);
-    format!("{message}\n{NEXT_STEPS}")
+    let limits = match conversion.time_limit {
+        Some(_) => "",
+        None => "give each job a --time-limit in front of its --key, ",
+    };
+    Message::new(format!("{wrapped} will now run on only one host"))
+        .hint("a job that is cut off starts again on another host, so a job that must never be repeated needs -n in front of its --key")
+        .hint(format!("next, {limits}run redlock-run check-crontab on the result, and run redlock-run check on each host"))
+        .to_string()
 }
 
 fn remarks_on(job: &JobConversion<'_>) -> Vec<LineRemark> {
     match job {
         JobConversion::AlreadyWrapped => vec![LineRemark::AlreadyWrapped],
-        JobConversion::Left(reason) => vec![explain(reason)],
-        JobConversion::Wrapped(WrappedJob { path, bare_name, has_unchecked_pipe, has_cronic }) => {
+        JobConversion::Ignored => Vec::new(),
+        JobConversion::Left(reason) => {
+            let Message { fact, hint } = explain(reason);
+            vec![LineRemark::Left { why: fact, hint }]
+        }
+        JobConversion::Wrapped(WrappedJob { path, bare_name, caveats }) => {
             let is_missing = |name: &[u8]| {
                 find_executable_in(OsStr::from_bytes(path), OsStr::from_bytes(name)).is_err()
             };
             let remarks = [
-                has_unchecked_pipe.then_some(LineRemark::Pipe),
-                has_cronic.then_some(LineRemark::Cronic),
                 bare_name.is_some_and(is_missing).then_some(LineRemark::ProgramNotInPath),
                 is_missing(b"redlock-run").then_some(LineRemark::WrapperNotInPath),
             ];
-            remarks.into_iter().flatten().collect()
+            let caveats = caveats.iter().copied().map(LineRemark::Caveat);
+            caveats.chain(remarks.into_iter().flatten()).collect()
         }
     }
 }
@@ -81,14 +98,17 @@ impl LineRemark {
             Self::AlreadyWrapped => {
                 return Message::new("unchanged, because redlock-run is already in use there");
             }
-            Self::Left { why, hint } => (&format!("not converted, because {why}"), hint),
-            Self::Pipe => (
-                "a failure in front of the | is recorded as ok",
-                r"let the new line start a bash script with set -e -o pipefail; in a script, write % for \%",
-            ),
-            Self::Cronic => {
-                ("a failure behind cronic is recorded as ok", "move cronic in front of redlock-run")
+            Self::Left { why, hint } => {
+                return Message {
+                    fact: format!("not converted, because {why}"),
+                    hint: hint.clone(),
+                };
             }
+            Self::Caveat(caveat) => return describe_caveat(*caveat),
+            Self::SharedFlock(_) => (
+                "these jobs share a flock file, but can now overlap on different hosts",
+                NESTED_LOCK_HINT,
+            ),
             Self::ProgramNotInPath => (
                 "on this host, the command's first word is no program in the crontab's PATH",
                 match format {
@@ -107,57 +127,66 @@ impl LineRemark {
     }
 }
 
-fn explain(reason: &ReasonToLeave) -> LineRemark {
+fn describe_caveat(caveat: Caveat) -> Message {
+    let (fact, hint): (&str, &str) = match caveat {
+        Caveat::UncheckedPipe => (
+            "a failure in front of the | is recorded as ok",
+            r"let the new line start a bash script with set -e -o pipefail; in a script, write % for \%",
+        ),
+        Caveat::Cronic => {
+            ("a failure behind cronic is recorded as ok", "move cronic in front of redlock-run")
+        }
+        Caveat::ConcernsOwnHost => (
+            "the job probably concerns its own host, but will now run on only one",
+            &format!(
+                "if every host must run it, end its old line with {IGNORE_MARK} and convert the old crontab again"
+            ),
+        ),
+        Caveat::OverwrittenBy(tool) => (
+            &format!("{} will write the old line again, which every host runs", tool_name(tool)),
+            "put the wrapped command into the source from which that tool writes the line",
+        ),
+    };
+    Message::new(fact).hint(hint)
+}
+
+const fn tool_name(tool: CrontabTool) -> &'static str {
+    match tool {
+        CrontabTool::Whenever => "the whenever gem",
+        CrontabTool::Ansible => "Ansible",
+        CrontabTool::DjangoCrontab => "django-crontab",
+        CrontabTool::Puppet => "Puppet",
+    }
+}
+
+fn explain(reason: &ReasonToLeave) -> Message {
     const USE_A_SCRIPT: &str = "move the command into a script, and convert again";
     let (why, hint): (&str, &str) = match reason {
-        ReasonToLeave::Times(ExpressionError::Reboot) => (
-            "@reboot is no scheduled time, so every host still runs the command",
-            "move a daemon to a service that restarts redlock-run --standby --key KEY -- COMMAND\n\
-             a one-time command takes turns with redlock-run --wait 10m --key KEY -- COMMAND",
-        ),
+        ReasonToLeave::Times(ExpressionError::Reboot) => return describe_reboot(),
         ReasonToLeave::Times(error) => {
             (&format!("--schedule refuses the times: {error}"), &hint_for_times(error))
         }
-        ReasonToLeave::InvalidUser => (
-            "the user column has no valid name",
-            "add the user, or leave out --system if the crontab has no user column",
-        ),
+        ReasonToLeave::InvalidUser => ("the user column has no valid name", USER_COLUMN_HINT),
         ReasonToLeave::NoCommand => (
             "the command is missing, or begins with - or *",
             "count the columns in front of the command; an option of cron, such as -n, belongs in front of redlock-run",
         ),
         ReasonToLeave::TimeZone => (
             "CRON_TZ or TZ is set above, which some cron daemons ignore",
-            "comment that variable out while you convert, and then name the zone by which cron really starts the job: --schedule 'CRON_TZ=ZONE 0 3 * * *'",
+            "comment that variable out while you convert, restore it afterwards, and name the zone by which cron really starts the job: --schedule 'CRON_TZ=ZONE 0 3 * * *'",
         ),
         ReasonToLeave::Test => (
             "the command begins with a test, and a host that fails the test would use up the tick",
             "keep a test of the host in front of redlock-run; move any other into a script with its command, and convert again",
         ),
-        ReasonToLeave::Percent => (
-            "most cron daemons cut a command at a % without a backslash",
-            r"write \% (but not for BusyBox crond) or move the command into a script, and convert again",
-        ),
+        ReasonToLeave::Percent => return describe_percent(),
         ReasonToLeave::Continuation => (
             "the line ends with a backslash, which only some cron daemons take for a continuation",
             "write the command on one line, and convert again",
         ),
-        ReasonToLeave::Background => (
-            "& starts a command in the background, where it would run without the lock",
-            "remove the &, quote it if it is part of a URL, or use a script that ends with wait, and convert again",
-        ),
-        ReasonToLeave::BashRedirection => (
-            "in dash, &> starts the command in the background, where it would run without the lock",
-            "write >FILE 2>&1 for &>FILE, or >>FILE 2>&1 for &>>FILE, and convert again",
-        ),
-        ReasonToLeave::Client { place } => (
-            &format!("the command calls a client, whose work {place} could outlive the lock"),
-            &format!("run redlock-run {place}"),
-        ),
-        ReasonToLeave::Dispatcher => (
-            "the command is a dispatcher, in which one slow task would make all hosts skip the others",
-            "every host still runs its tasks, so give each task that must run only once a lock of its own",
-        ),
+        ReasonToLeave::Escape(escape) => return describe_escape(*escape),
+        ReasonToLeave::Dispatcher => return describe_dispatcher("a lock of its own"),
+        ReasonToLeave::LaravelDispatcher => return describe_dispatcher("Laravel's onOneServer()"),
         ReasonToLeave::UnknownShell => {
             ("the crontab's SHELL may not read quotes as sh does", USE_A_SCRIPT)
         }
@@ -168,7 +197,24 @@ fn explain(reason: &ReasonToLeave) -> LineRemark {
             USE_A_SCRIPT,
         ),
     };
-    LineRemark::Left { why: why.into(), hint: hint.into() }
+    Message::new(why).hint(hint)
+}
+
+fn describe_reboot() -> Message {
+    Message::new("@reboot is no scheduled time, so every host still runs the command")
+        .hint("move a daemon to a service that restarts redlock-run --standby --key KEY -- COMMAND")
+        .hint("a one-time command takes turns with redlock-run --wait 10m --key KEY -- COMMAND")
+        .hint(mark_hint("the command needs no lock"))
+}
+
+fn describe_dispatcher(lock: &str) -> Message {
+    let fact =
+        "the command is a dispatcher, in which one slow task would make all hosts skip the others";
+    Message::new(fact)
+        .hint(format!(
+            "every host still runs its tasks, so give {lock} to each task that must run only once"
+        ))
+        .hint(mark_hint("the dispatcher's tasks have their locks"))
 }
 
 fn hint_for_times(error: &ExpressionError) -> String {

@@ -1,0 +1,48 @@
+//! What the check needs to know about a call of redlock-run. A higher layer fills this in, with the
+//! parser of a real run.
+
+use super::finding::Obstacle;
+use crate::exit_status::UserError;
+use crate::schedule::CronExpression;
+
+/// Reads the words behind `redlock-run`.
+pub(super) type CallReader = fn(&[Vec<u8>]) -> WrittenCall;
+
+pub enum WrittenCall {
+    Run(WrittenRun),
+    Subcommand,
+    Refused(UserError),
+    Uncheckable(Obstacle),
+}
+
+pub struct WrittenRun {
+    pub key: Vec<u8>,
+    pub urls: Vec<Vec<u8>>,
+    pub other_hosts: OtherHosts,
+    pub is_dry_run: bool,
+    pub job: WrittenJob,
+}
+
+/// What the other hosts do if one host has the lock.
+pub enum OtherHosts {
+    /// `--schedule`
+    SkipTick(Box<CronExpression>),
+    /// `--once-per`
+    SkipPeriod,
+    /// `-n`, `--standby` or `--shared`
+    DoNotQueue,
+    TakeTurns,
+}
+
+impl OtherHosts {
+    pub(super) const fn skip_completed_run(&self) -> bool {
+        matches!(self, Self::SkipTick(_) | Self::SkipPeriod)
+    }
+}
+
+pub enum WrittenJob {
+    /// The value of `-c`.
+    Code(Vec<u8>),
+    /// The job consists of this many words at the end of the call.
+    LastWords(usize),
+}

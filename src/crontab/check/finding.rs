@@ -1,0 +1,58 @@
+//! What can be wrong with a line.
+
+use crate::crontab::hazards::LockEscape;
+use crate::exit_status::UserError;
+use crate::schedule::ExpressionError;
+
+#[derive(Debug)]
+pub enum LineFinding {
+    /// The job does not use redlock-run.
+    Unwrapped,
+    /// The run has a plain lock. `schedule` is the `--schedule` to add, if that is certain.
+    HostsTakeTurns {
+        schedule: Option<String>,
+    },
+    /// `schedule` is the matching `--schedule`, unless the line names a time zone.
+    TimesDiffer {
+        schedule: Option<String>,
+    },
+    ScheduleAtReboot,
+    SameKey {
+        as_line: usize,
+    },
+    SameFlockFile {
+        as_line: usize,
+    },
+    Outside(OutsidePart),
+    Escape(LockEscape),
+    /// A run would fail with this error.
+    Refused(UserError),
+    DryRun,
+    Percent,
+    /// The user column has the beginning of the command.
+    NoUser,
+    Uncheckable(Obstacle),
+}
+
+/// What a line does outside its lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OutsidePart {
+    CommandBefore,
+    CommandAfter,
+    Truncation,
+}
+
+/// Why a line cannot be checked.
+#[derive(Debug)]
+pub enum Obstacle {
+    Times(ExpressionError),
+    /// The command is empty, or begins like a sixth time field.
+    NoCommand,
+    /// A quote is not closed, or the line ends with a backslash.
+    Unfinished,
+    VariableSchedule,
+    /// A variable stands where it could contain options.
+    VariableOptions,
+    /// The run is within a substitution, or within other quotes than those of one shell.
+    HiddenRun,
+}

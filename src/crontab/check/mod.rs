@@ -1,0 +1,92 @@
+//! Finds the lines of a crontab whose job would not run once, on one host and under its lock.
+//!
+//! | file | |
+//! |---|---|
+//! | this one | the rules that compare lines |
+//! | `one_line` | the rules for a line and for its runs |
+//! | `surroundings` | where a line calls redlock-run, and what it does outside the lock |
+//! | `call`, `finding` | the options of a call; the results |
+//!
+//! The table tests are in `subcommands/check_crontab/`, because they need the parser of a run.
+
+mod call;
+mod finding;
+mod one_line;
+mod surroundings;
+
+pub use call::{OtherHosts, WrittenCall, WrittenJob, WrittenRun};
+pub use finding::{LineFinding, Obstacle, OutsidePart};
+
+use super::entries::{CronEntry, UnexpectedUserColumn, read_entries};
+use super::hazards::flock_files;
+use super::line::CrontabFormat;
+use super::quoting::has_expansion;
+use call::CallReader;
+use one_line::{CheckedLine, check_line};
+use std::collections::BTreeMap;
+
+#[derive(Debug)]
+pub struct CheckedCrontab {
+    pub checked_jobs: usize,
+    pub ignored_jobs: usize,
+    /// Each finding with the number of its line, in the order of the file.
+    pub findings: Vec<(usize, LineFinding)>,
+}
+
+pub fn check(
+    crontab: &[u8],
+    format: CrontabFormat,
+    read_call: CallReader,
+) -> Result<CheckedCrontab, UnexpectedUserColumn> {
+    let (ignored, entries): (Vec<_>, Vec<_>) =
+        read_entries(crontab, format)?.into_iter().partition(|entry| entry.is_ignored);
+    let (mut locks, mut files) = (FirstUses(BTreeMap::new()), FirstUses(BTreeMap::new()));
+    let mut all_findings = Vec::new();
+    for entry in &entries {
+        let CheckedLine { mut findings, scheduled_runs } = check_line(entry, read_call);
+        if !scheduled_runs.is_empty() {
+            let own_locks = scheduled_runs.into_iter().map(|run| LockIdentity::of(run, entry));
+            if let Some(as_line) = locks.record(entry.line, own_locks) {
+                findings.push(LineFinding::SameKey { as_line });
+            }
+            if let Some(as_line) = files.record(entry.line, flock_files(&entry.command)) {
+                findings.push(LineFinding::SameFlockFile { as_line });
+            }
+        }
+        all_findings.extend(findings.into_iter().map(|finding| (entry.line, finding)));
+    }
+    Ok(CheckedCrontab {
+        checked_jobs: entries.len(),
+        ignored_jobs: ignored.len(),
+        findings: all_findings,
+    })
+}
+
+/// The first line that uses each lock or file.
+struct FirstUses<T>(BTreeMap<T, usize>);
+
+impl<T: Ord> FirstUses<T> {
+    /// Records what `line` uses, and returns an earlier line that uses any of the same.
+    fn record(&mut self, line: usize, used: impl IntoIterator<Item = T>) -> Option<usize> {
+        let first_lines = used.into_iter().map(|item| *self.0.entry(item).or_insert(line));
+        first_lines.min().filter(|first| *first < line)
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LockIdentity<'a> {
+    key: Vec<u8>,
+    urls: Vec<Vec<u8>>,
+    /// A variable in the key or a URL is known to have the same value only for the same user, and
+    /// below the same assignments.
+    scope: Option<(Option<&'a [u8]>, usize)>,
+}
+
+impl<'a> LockIdentity<'a> {
+    fn of(WrittenRun { key, mut urls, .. }: WrittenRun, entry: &CronEntry<'a>) -> Self {
+        urls.sort();
+        let has_variable = urls.iter().chain([&key]).any(|value| has_expansion(value));
+        let scope = has_variable.then_some((entry.columns.user, entry.variables.assignments));
+        Self { key, urls, scope }
+    }
+}

@@ -1,0 +1,195 @@
+//! The rules that need only one line.
+
+use super::call::{CallReader, OtherHosts, WrittenCall, WrittenJob, WrittenRun};
+use super::finding::{LineFinding, Obstacle};
+use super::surroundings::{CallSite, Place, SuccessMeans, call_sites, script_with_call};
+use crate::crontab::command::{CronCommand, is_redlock_run};
+use crate::crontab::entries::{CronEntry, DEFAULT_SHELL};
+use crate::crontab::hazards::{has_continuation, has_unescaped_percent, lock_escape};
+use crate::crontab::launchers::{MAX_NESTING, ShellScript, without_launchers};
+use crate::crontab::quoting::{has_open_quote, without_quotes};
+use crate::crontab::simple_command::SimpleCommand;
+use crate::schedule::{CronExpression, ExpressionError};
+
+#[derive(Default)]
+pub(super) struct CheckedLine {
+    pub(super) findings: Vec<LineFinding>,
+    /// The runs with `--schedule` or `--once-per`, including nested ones.
+    pub(super) scheduled_runs: Vec<WrittenRun>,
+}
+
+pub(super) fn check_line(entry: &CronEntry<'_>, read_call: CallReader) -> CheckedLine {
+    let times = entry.columns.parse_times();
+    let mut check = LineCheck { entry, times, read_call, result: CheckedLine::default() };
+    match check.finding_on_columns() {
+        Some(finding) => check.report(finding),
+        None => check.check_command(),
+    }
+    check.result
+}
+
+struct LineCheck<'a> {
+    entry: &'a CronEntry<'a>,
+    /// The times at which cron starts the line.
+    times: Result<CronExpression, ExpressionError>,
+    read_call: CallReader,
+    result: CheckedLine,
+}
+
+impl LineCheck<'_> {
+    fn report(&mut self, finding: LineFinding) {
+        self.result.findings.push(finding);
+    }
+
+    /// Returns a finding if it is not even certain where the command begins.
+    fn finding_on_columns(&self) -> Option<LineFinding> {
+        use ExpressionError::{Character, Field, Fields, Nickname};
+        let columns = &self.entry.columns;
+        if let Err(error @ (Character(_) | Field(_) | Fields(_) | Nickname)) = &self.times {
+            Some(LineFinding::Uncheckable(Obstacle::Times(error.clone())))
+        } else if columns.has_invalid_user() || columns.user.is_some_and(is_redlock_run) {
+            Some(LineFinding::NoUser)
+        } else if matches!(self.entry.command.code, [] | [b'*', ..]) {
+            Some(LineFinding::Uncheckable(Obstacle::NoCommand))
+        } else {
+            None
+        }
+    }
+
+    fn check_command(&mut self) {
+        let command = &self.entry.command;
+        if has_unescaped_percent(command.code) {
+            self.report(LineFinding::Percent);
+        }
+        if has_open_quote(command.code) || has_continuation(command) {
+            self.report(LineFinding::Uncheckable(Obstacle::Unfinished));
+        } else if call_sites(command).next().is_some() {
+            self.check_calls(command, None);
+        } else if let Some((script, place)) = script_with_call(command) {
+            if has_open_quote(&script.code) {
+                return self.report(LineFinding::Uncheckable(Obstacle::Unfinished));
+            }
+            self.check_calls(&script.command(), Some(place));
+        } else if !command.uses_redlock_run() {
+            self.report(LineFinding::Unwrapped);
+        } else if !self.has_hidden_subcommand() {
+            self.report(LineFinding::Uncheckable(Obstacle::HiddenRun));
+        }
+    }
+
+    /// Finds a subcommand within quotes or a substitution, as in `out=$(redlock-run status)`.
+    fn has_hidden_subcommand(&self) -> bool {
+        let names: Vec<_> =
+            self.entry.command.all_names().filter(|name| !name.is_empty()).collect();
+        names.windows(2).any(|pair| {
+            is_redlock_run(pair[0])
+                && matches!((self.read_call)(&[pair[1].into()]), WrittenCall::Subcommand)
+        })
+    }
+
+    /// Checks the first call in `command`. If `command` is the code of a shell, `shell` is the
+    /// place of that shell in the line.
+    fn check_calls(&mut self, command: &CronCommand<'_>, shell: Option<Place<'_>>) {
+        let calls: Vec<_> =
+            call_sites(command).map(|site| ((self.read_call)(&site.arguments), site)).collect();
+        if calls.iter().all(|(call, _)| !matches!(call, WrittenCall::Subcommand))
+            && let Some((call, site)) = calls.into_iter().next()
+            && let Some(run) = self.accept(call)
+        {
+            self.check_outermost_run(run, &site, shell);
+        }
+    }
+
+    /// Returns the run of `call`, or reports why its options cannot be used.
+    fn accept(&mut self, call: WrittenCall) -> Option<WrittenRun> {
+        match call {
+            WrittenCall::Run(run) => return Some(run),
+            WrittenCall::Subcommand => {}
+            WrittenCall::Refused(error) => self.report(LineFinding::Refused(error)),
+            WrittenCall::Uncheckable(why) => self.report(LineFinding::Uncheckable(why)),
+        }
+        None
+    }
+
+    fn check_outermost_run(
+        &mut self,
+        run: WrittenRun,
+        site: &CallSite<'_>,
+        shell: Option<Place<'_>>,
+    ) {
+        let success = match run.other_hosts {
+            OtherHosts::SkipTick(_) => SuccessMeans::JobHasSucceeded,
+            _ => SuccessMeans::Nothing,
+        };
+        let has_plain_lock = matches!(run.other_hosts, OtherHosts::TakeTurns);
+        self.check_run(run, site.command, 0);
+        let is_at_reboot = matches!(self.times, Err(ExpressionError::Reboot));
+        if has_plain_lock && !is_at_reboot && self.result.scheduled_runs.is_empty() {
+            let is_certain = self.times.is_ok() && self.entry.variables.zone.is_none();
+            let schedule = is_certain.then(|| self.entry.columns.times.clone());
+            self.report(LineFinding::HostsTakeTurns { schedule });
+        }
+        let mut parts = site.place.parts_outside(success);
+        parts.extend(shell.into_iter().flat_map(|place| place.parts_outside(success)));
+        self.result.findings.extend(parts.into_iter().map(LineFinding::Outside));
+    }
+
+    /// The rules that also apply to a nested run. `depth` is the number of runs around this one.
+    fn check_run(&mut self, run: WrittenRun, call: &SimpleCommand<'_>, depth: usize) {
+        if depth == MAX_NESTING {
+            return self.report(LineFinding::Uncheckable(Obstacle::HiddenRun));
+        }
+        if run.is_dry_run {
+            self.report(LineFinding::DryRun);
+        }
+        if let OtherHosts::SkipTick(schedule) = &run.other_hosts {
+            self.result.findings.extend(self.finding_on_schedule(schedule));
+        }
+        self.check_job(&script_of(&run.job, call), depth);
+        if run.other_hosts.skip_completed_run() {
+            self.result.scheduled_runs.push(run);
+        }
+    }
+
+    fn finding_on_schedule(&self, schedule: &CronExpression) -> Option<LineFinding> {
+        Some(match &self.times {
+            Ok(times) if times.has_same_times(schedule) => return None,
+            Ok(_) => LineFinding::TimesDiffer {
+                schedule: schedule.zone.is_none().then(|| self.entry.columns.times.clone()),
+            },
+            Err(ExpressionError::Reboot) => LineFinding::ScheduleAtReboot,
+            Err(error) => LineFinding::Uncheckable(Obstacle::Times(error.clone())),
+        })
+    }
+
+    fn check_job(&mut self, job: &ShellScript, depth: usize) {
+        let command = job.command();
+        // An outer run has seen the same words, unless they were in quotes.
+        if !self.result.findings.iter().any(|finding| matches!(finding, LineFinding::Escape(_))) {
+            self.result.findings.extend(lock_escape(&command, &job.shell).map(LineFinding::Escape));
+        }
+        for simple in &command.simple_commands {
+            if let [program, arguments @ ..] = without_launchers(&simple.arguments())
+                && is_redlock_run(program)
+                && let Some(nested) = self.accept((self.read_call)(arguments))
+            {
+                self.check_run(nested, simple, depth + 1);
+            }
+        }
+    }
+}
+
+/// Returns the job of `call` as shell code, which is what the converter has seen.
+fn script_of(job: &WrittenJob, call: &SimpleCommand<'_>) -> ShellScript {
+    let for_default_shell = |code| ShellScript { shell: DEFAULT_SHELL.into(), code };
+    match job {
+        WrittenJob::Code(code) => for_default_shell(code.clone()),
+        WrittenJob::LastWords(count) => {
+            let written: Vec<_> = call.written_words().collect();
+            let written = &written[written.len() - count..];
+            let words: Vec<_> = written.iter().copied().map(without_quotes).collect();
+            ShellScript::started_by(without_launchers(&words))
+                .unwrap_or_else(|| for_default_shell(written.join(&b' ')))
+        }
+    }
+}

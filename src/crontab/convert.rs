@@ -1,0 +1,140 @@
+//! Converts a whole crontab, so that each command runs under a lock and means what it meant before.
+
+use super::entries::{CronEntry, CrontabTool, UnexpectedUserColumn, read_entries};
+use super::hazards::{FlockFile, flock_files};
+use super::job::{self, ReasonToLeave};
+use super::keys::{JobKeys, KeyPrefix};
+use super::line::{CrontabFormat, lines_of};
+use super::simple_command::ShellOperator;
+use std::collections::BTreeMap;
+
+/// A job with one of these programs probably concerns the host on which it runs.
+const HOST_PROGRAMS: [&[u8]; 5] = [b"logrotate", b"certbot", b"df", b"ps", b"pgrep"];
+
+/// What each new line gets.
+pub struct Conversion {
+    pub prefix: KeyPrefix,
+    /// The value of `--time-limit`, as a word that needs no quotes.
+    pub time_limit: Option<String>,
+}
+
+#[derive(Default)]
+pub struct ConvertedCrontab<'a> {
+    /// The complete new crontab.
+    pub text: Vec<u8>,
+    /// The number of each job's line, and what has become of the job.
+    pub jobs: Vec<(usize, JobConversion<'a>)>,
+    /// For each flock file that a newly wrapped job shares, the lines that use the file.
+    pub lines_sharing_flock: Vec<Vec<usize>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum JobConversion<'a> {
+    Wrapped(WrappedJob<'a>),
+    AlreadyWrapped,
+    Ignored,
+    Left(ReasonToLeave),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct WrappedJob<'a> {
+    /// The `PATH` with which cron starts the job.
+    pub path: &'a [u8],
+    /// The command's first word, if that word is searched for in `PATH`.
+    pub bare_name: Option<&'a [u8]>,
+    pub caveats: Vec<Caveat>,
+}
+
+/// Why a job that has been wrapped deserves a second look.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Caveat {
+    /// The command has a pipe, and does not set `pipefail`.
+    UncheckedPipe,
+    /// cronic exits with code 0 after a failure.
+    Cronic,
+    ConcernsOwnHost,
+    OverwrittenBy(CrontabTool),
+}
+
+pub fn convert<'a>(
+    crontab: &'a [u8],
+    format: CrontabFormat,
+    conversion: &Conversion,
+) -> Result<ConvertedCrontab<'a>, UnexpectedUserColumn> {
+    let entries = read_entries(crontab, format)?;
+    let mut keys = JobKeys::new(&conversion.prefix);
+    for entry in entries.iter().filter(|entry| entry.command.uses_redlock_run()) {
+        keys.reserve_key_of(&entry.command);
+    }
+    let mut converted = ConvertedCrontab::default();
+    let mut remaining = entries.iter().peekable();
+    for (number, line) in (1..).zip(lines_of(crontab)) {
+        if let Some(entry) = remaining.next_if(|entry| entry.line == number) {
+            let (command, job) = convert_job(entry, conversion.time_limit.as_deref(), &mut keys);
+            converted.text.extend([entry.columns.head, &command].concat());
+            converted.jobs.push((number, job));
+        } else {
+            converted.text.extend(line);
+        }
+        converted.text.push(b'\n');
+    }
+    converted.lines_sharing_flock = lines_sharing_flock(&entries, &converted.jobs);
+    Ok(converted)
+}
+
+/// Returns the command to print, which is the old one unless the job has been wrapped.
+fn convert_job<'a>(
+    entry: &CronEntry<'a>,
+    time_limit: Option<&str>,
+    keys: &mut JobKeys<'_>,
+) -> (Vec<u8>, JobConversion<'a>) {
+    let unchanged = if entry.is_ignored {
+        JobConversion::Ignored
+    } else if entry.command.uses_redlock_run() {
+        JobConversion::AlreadyWrapped
+    } else {
+        match job::wrap(entry, time_limit, &keys.new_key(&entry.columns, &entry.command)) {
+            Ok(wrapped) => return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry))),
+            Err(reason) => JobConversion::Left(reason),
+        }
+    };
+    (entry.columns.command.into(), unchanged)
+}
+
+impl<'a> WrappedJob<'a> {
+    fn of(entry: &CronEntry<'a>) -> Self {
+        let command = &entry.command;
+        let has_unchecked_pipe =
+            command.has(ShellOperator::Pipe) && command.words().all(|word| word != b"pipefail");
+        let caveats = [
+            has_unchecked_pipe.then_some(Caveat::UncheckedPipe),
+            command.unquoted_names().any(|name| name == b"cronic").then_some(Caveat::Cronic),
+            command
+                .all_names()
+                .any(|name| HOST_PROGRAMS.contains(&name))
+                .then_some(Caveat::ConcernsOwnHost),
+            entry.written_by.map(Caveat::OverwrittenBy),
+        ];
+        Self {
+            path: entry.variables.path,
+            bare_name: command.leading_program().filter(|word| !word.contains(&b'/')),
+            caveats: caveats.into_iter().flatten().collect(),
+        }
+    }
+}
+
+fn lines_sharing_flock(
+    entries: &[CronEntry<'_>],
+    jobs: &[(usize, JobConversion<'_>)],
+) -> Vec<Vec<usize>> {
+    let mut jobs_by_file = BTreeMap::<FlockFile, Vec<_>>::new();
+    for (entry, job) in entries.iter().zip(jobs).filter(|(entry, _)| !entry.is_ignored) {
+        for file in flock_files(&entry.command) {
+            jobs_by_file.entry(file).or_default().push(job);
+        }
+    }
+    let shared = jobs_by_file.into_values().filter(|jobs| {
+        jobs.len() > 1 && jobs.iter().any(|(_, job)| matches!(job, JobConversion::Wrapped(_)))
+    });
+    shared.map(|jobs| jobs.iter().map(|(line, _)| *line).collect()).collect()
+}

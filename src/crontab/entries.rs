@@ -1,0 +1,143 @@
+//! Reads the jobs of a crontab, each with the variables and the comments that apply to it.
+
+use super::command::CronCommand;
+use super::launchers::ShellScript;
+use super::line::{CrontabFormat, CrontabLine, JobColumns, lines_of};
+
+/// The comment that keeps a job from being converted or checked.
+pub const IGNORE_MARK: &str = "# redlock-run: ignore";
+
+/// The default shell of cron, and the only shell of our `-c`.
+pub(super) const DEFAULT_SHELL: &[u8] = b"/bin/sh";
+
+/// Common users after which no program is named.
+const KNOWN_USERS: [&str; 5] = ["root", "www-data", "nobody", "ubuntu", "ec2-user"];
+
+/// A job, and what the rest of the crontab says about it.
+pub(super) struct CronEntry<'a> {
+    pub(super) line: usize,
+    pub(super) columns: JobColumns<'a>,
+    pub(super) command: CronCommand<'a>,
+    pub(super) variables: CronVariables<'a>,
+    /// The job has the [`IGNORE_MARK`].
+    pub(super) is_ignored: bool,
+    pub(super) written_by: Option<CrontabTool>,
+}
+
+/// What the variables above a job have set.
+#[derive(Clone, Copy)]
+pub(super) struct CronVariables<'a> {
+    pub(super) shell: &'a [u8],
+    pub(super) path: &'a [u8],
+    pub(super) zone: Option<&'a [u8]>,
+    /// How many assignments stand above the job. Jobs with the same count have the same variables.
+    pub(super) assignments: usize,
+}
+
+impl<'a> CronVariables<'a> {
+    const DEFAULT: Self =
+        Self { shell: DEFAULT_SHELL, path: b"/usr/bin:/bin", zone: None, assignments: 0 };
+
+    fn set(&mut self, name: &[u8], value: &'a [u8]) {
+        self.assignments += 1;
+        match name {
+            b"SHELL" => self.shell = value,
+            b"PATH" => self.path = value,
+            b"CRON_TZ" | b"TZ" => self.zone = Some(value),
+            _ => {}
+        }
+    }
+}
+
+/// A tool that writes its lines anew at each deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CrontabTool {
+    Whenever,
+    Ansible,
+    DjangoCrontab,
+    Puppet,
+}
+
+/// A command of a user's crontab begins with a user, so the file has a user column after all.
+#[derive(Debug, PartialEq, Eq)]
+pub struct UnexpectedUserColumn {
+    pub line: usize,
+    pub user: &'static str,
+}
+
+pub(super) fn read_entries(
+    crontab: &[u8],
+    format: CrontabFormat,
+) -> Result<Vec<CronEntry<'_>>, UnexpectedUserColumn> {
+    let mut entries = Vec::new();
+    let mut variables = CronVariables::DEFAULT;
+    let mut tool = None;
+    let mut line_above: &[u8] = b"";
+    for (line, text) in (1..).zip(lines_of(crontab)) {
+        match CrontabLine::parse(text, format) {
+            CrontabLine::CommentOrEmpty => tool = tool_below_comment(text, tool),
+            CrontabLine::Variable { name, value } => variables.set(name, value),
+            CrontabLine::Job(columns) => {
+                let command = CronCommand::parse(columns.command);
+                let is_ignored = is_mark(line_above) || has_trailing_mark(&command);
+                if format == CrontabFormat::User && !is_ignored {
+                    refuse_user_as_program(line, &command)?;
+                }
+                let is_of_django = contains(command.tail, "django-cronjobs");
+                let written_by = is_of_django.then_some(CrontabTool::DjangoCrontab).or(tool);
+                entries.push(CronEntry {
+                    line,
+                    columns,
+                    command,
+                    variables,
+                    is_ignored,
+                    written_by,
+                });
+                // Only whenever has one comment for a block of jobs.
+                tool = tool.filter(|tool| *tool == CrontabTool::Whenever);
+            }
+        }
+        line_above = text;
+    }
+    Ok(entries)
+}
+
+fn refuse_user_as_program(
+    line: usize,
+    command: &CronCommand<'_>,
+) -> Result<(), UnexpectedUserColumn> {
+    let program = command.leading_program();
+    let user = KNOWN_USERS.into_iter().find(|user| program == Some(user.as_bytes()));
+    user.map_or(Ok(()), |user| Err(UnexpectedUserColumn { line, user }))
+}
+
+fn tool_below_comment(comment: &[u8], above: Option<CrontabTool>) -> Option<CrontabTool> {
+    let signs = [
+        ("Begin Whenever", Some(CrontabTool::Whenever)),
+        ("End Whenever", None),
+        ("#Ansible:", Some(CrontabTool::Ansible)),
+        ("Puppet Name:", Some(CrontabTool::Puppet)),
+    ];
+    signs.into_iter().find(|(sign, _)| contains(comment, sign)).map_or(above, |(_, tool)| tool)
+}
+
+/// The mark may follow another comment. It may also end the code of `bash -c`, because whenever
+/// puts a job's whole text there.
+fn has_trailing_mark(command: &CronCommand<'_>) -> bool {
+    let has_mark = |tail: &[u8]| (0..tail.len()).any(|at| tail[at] == b'#' && is_mark(&tail[at..]));
+    let script =
+        command.simple_commands.last().and_then(|last| ShellScript::started_by(&last.arguments()));
+    has_mark(command.tail) || script.is_some_and(|script| has_mark(script.command().tail))
+}
+
+/// Whether `text` begins with the mark, with any spacing.
+fn is_mark(text: &[u8]) -> bool {
+    let reason = IGNORE_MARK
+        .split(' ')
+        .try_fold(text, |rest, word| rest.trim_ascii_start().strip_prefix(word.as_bytes()));
+    reason.is_some_and(|reason| !reason.first().is_some_and(u8::is_ascii_alphanumeric))
+}
+
+fn contains(text: &[u8], part: &str) -> bool {
+    text.windows(part.len()).any(|window| window == part.as_bytes())
+}

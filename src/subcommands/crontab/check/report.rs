@@ -1,0 +1,133 @@
+//! The output of `check-crontab`. It never repeats a job's arguments, because they may be secret.
+
+use crate::crontab::{CheckedCrontab, LineFinding, Obstacle, OutsidePart};
+use crate::stderr::Message;
+use crate::subcommands::crontab::wording::{
+    NESTED_LOCK_HINT, NO_JOB, USER_COLUMN_HINT, count_jobs, describe_escape, describe_percent,
+    mark_hint,
+};
+
+/// Returns `None` if all is well.
+pub(super) fn describe_findings(checked: &CheckedCrontab) -> Option<String> {
+    if checked.checked_jobs + checked.ignored_jobs == 0 {
+        let hint = "name the crontab's file, or run crontab -l as the user who has the jobs";
+        return Some(format!("{}\n", Message::new(NO_JOB).hint(hint)));
+    }
+    let lines =
+        checked.findings.iter().map(|(line, it)| format!("line {line}: {}\n", describe(it)));
+    lines.reduce(|text, line| text + &line)
+}
+
+pub(super) fn describe_success(checked: &CheckedCrontab) -> String {
+    let (jobs, ignored) = (count_jobs(checked.checked_jobs), checked.ignored_jobs);
+    format!("ok: {jobs} checked, {ignored} ignored\n")
+}
+
+fn describe(finding: &LineFinding) -> Message {
+    match finding {
+        LineFinding::Unwrapped => Message::new("the job does not use redlock-run, so every host runs it")
+            .hint("wrap it with redlock-run convert-crontab --name NAME")
+            .hint(mark_hint("every host must run it")),
+        LineFinding::HostsTakeTurns { schedule } => describe_turns(schedule.as_deref()),
+        LineFinding::TimesDiffer { schedule } => describe_different_times(schedule.as_deref()),
+        LineFinding::ScheduleAtReboot => Message::new("cron's @reboot and --schedule differ")
+            .hint("leave out --schedule")
+            .hint(mark_hint("the line is meant to catch up")),
+        LineFinding::SameKey { as_line } => {
+            Message::new(format!("line {as_line} has the same key, so one job can use up the other's tick"))
+                .hint("give this line a --key of its own")
+        }
+        LineFinding::SameFlockFile { as_line } => Message::new(format!(
+            "line {as_line} uses the same flock file, but the two jobs can overlap on different hosts"
+        ))
+        .hint(NESTED_LOCK_HINT),
+        LineFinding::Outside(part) => describe_outside(*part),
+        LineFinding::Escape(escape) => describe_escape(*escape),
+        LineFinding::Refused(error) => {
+            let Message { fact, hint } = &error.message;
+            Message::new(format!("a run would refuse the options: {fact}"))
+                .hint(hint.as_deref().unwrap_or("correct that option; see redlock-run --help"))
+        }
+        LineFinding::DryRun => {
+            Message::new("the options include --dry-run, so the job never runs").hint("remove --dry-run")
+        }
+        LineFinding::Percent => describe_percent(),
+        LineFinding::NoUser => {
+            Message::new("the user column contains the beginning of the command").hint(USER_COLUMN_HINT)
+        }
+        LineFinding::Uncheckable(obstacle) => describe_obstacle(obstacle),
+    }
+}
+
+fn describe_turns(schedule: Option<&str>) -> Message {
+    let hint = match schedule {
+        Some(times) => &format!("add --schedule '{times}' in front of --key"),
+        None => {
+            "add --schedule 'CRON_TZ=ZONE TIMES' with cron's zone and times, or --once-per TIME"
+        }
+    };
+    Message::new("the run has no --schedule, so all hosts run the job, one after the other")
+        .hint(hint)
+}
+
+fn describe_different_times(schedule: Option<&str>) -> Message {
+    let hint = match schedule {
+        Some(times) => &format!("if cron's times are right, write --schedule '{times}'"),
+        None => {
+            "write the same times in both places, and name the zone by which cron starts the line"
+        }
+    };
+    Message::new("cron's times and --schedule differ, so runs can be skipped").hint(hint)
+}
+
+fn describe_outside(part: OutsidePart) -> Message {
+    let fact = match part {
+        OutsidePart::CommandBefore => {
+            "a command before the run is outside the lock, so every host runs it"
+        }
+        OutsidePart::CommandAfter => {
+            "a command after the run is outside the lock, so every host runs it"
+        }
+        OutsidePart::Truncation => {
+            "a > is outside the lock, so a host that skips the job empties the file"
+        }
+    };
+    let message = Message::new(fact)
+        .hint("give the run the whole command, with -c 'COMMAND' in place of -- COMMAND");
+    if part == OutsidePart::Truncation {
+        message.hint("for a log, write >> instead")
+    } else {
+        message
+    }
+}
+
+fn describe_obstacle(obstacle: &Obstacle) -> Message {
+    let (why, hint): (&str, &str) = match obstacle {
+        Obstacle::Times(error) => (
+            &format!("of cron's times: {error}"),
+            "correct the five time fields, or put a # in front of a line that is no job",
+        ),
+        Obstacle::NoCommand => (
+            "the command is missing, or begins with *",
+            "count the columns in front of the command",
+        ),
+        Obstacle::Unfinished => (
+            "it ends within quotes or with a backslash",
+            r"close each quote, write '\'' for a ' within single quotes, and keep the job on one line",
+        ),
+        Obstacle::VariableSchedule => {
+            ("--schedule comes from a variable", "write the times themselves after --schedule")
+        }
+        Obstacle::VariableOptions => (
+            "a variable stands where it could contain options",
+            "write the options themselves, and put -- in front of the command",
+        ),
+        Obstacle::HiddenRun => (
+            "redlock-run stands within a substitution, or within other quotes than those of one sh -c",
+            "call redlock-run directly",
+        ),
+    };
+    Message::new(format!("the line cannot be checked, because {why}"))
+        .hint(hint)
+        .hint(mark_hint("you have checked the job yourself"))
+}

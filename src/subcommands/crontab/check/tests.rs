@@ -1,0 +1,155 @@
+//! Tables of lines, and of their findings. `RUN` stands for a run that is right for `@daily`.
+
+use super::report::describe_findings;
+use crate::config::read_written_call;
+use crate::crontab::CrontabFormat::{self, System, User};
+use crate::crontab::check;
+
+fn output(crontab: &str, format: CrontabFormat) -> String {
+    let crontab = crontab.replace("RUN", "redlock-run --schedule @daily");
+    let checked = check(crontab.as_bytes(), format, read_written_call).expect("a crontab");
+    describe_findings(&checked).unwrap_or_default()
+}
+
+/// Each row has a crontab, a part of its only finding, and the edit that the hint asks for.
+fn assert_found_and_mended(format: CrontabFormat, table: &[(&str, &str, [&str; 2])]) {
+    for (crontab, part, [wrong, right]) in table {
+        let text = output(crontab, format);
+        let findings = text.lines().filter(|line| line.starts_with("line ")).count();
+        assert!(
+            findings == 1 && text.contains(part) && text.contains("hint: "),
+            "{crontab}\n{text}"
+        );
+        assert!(!text.contains("s3cret"), "{text}");
+        assert_eq!(output(&crontab.replace(wrong, right), format), "", "{crontab}");
+    }
+}
+
+#[test]
+fn a_line_that_is_right_has_no_finding() {
+    for crontab in [
+        "@daily RUN -k a -c 'b | c >d' # 5% & more",
+        "@daily cd a && . ./env; export A=1; sleep 5; B=2 /opt/RUN -k a b",
+        "@daily test -x /usr/bin/redlock-run -a -e b && [[ a && b ]] && RUN -k a b",
+        "@daily command -v redlock-run >/dev/null && exec RUN -k a b",
+        "@daily cd a || exit 1; RUN -k a b",
+        "@daily if grep -q a b; then RUN -k a b; fi",
+        "@daily (RUN -k a b) >> log 2>&1 <input",
+        "@daily RUN -k a -c b 2>/proc/1/fd/2 >'/dev/null'",
+        "@daily RUN -k a b 2>&1 | /usr/bin/logger -t a || true",
+        "@daily RUN -k a b && curl https://example.com",
+        "@daily chronic docker exec app RUN -k a b",
+        r"0 3 * * * /bin/bash -l -c 'cd a && redlock-run --schedule '\''0 3 * * *'\'' -k a b >> c'",
+        r#"@daily docker exec app sh -ec "RUN -k a -c \"b | c\"""#,
+        "@daily RUN -k a -- /bin/bash -c 'b &>c'",
+        "@daily RUN -k a -- b 'c & ssh' --dry-run",
+        "@daily RUN -k a -- grep redlock-run log",
+        "@daily RUN -k a -- redlock-run -k db b\n@daily RUN -k c -c 'redlock-run -k db d'",
+        "@daily redlock-run -k db -- RUN -k a b",
+        r#"@daily RUN -k "$STAGE-a" -u $URL -t $T -w `a` --on-lost $L --signal=$S -E $E $HOME/b"#,
+        "@daily redlock-run --once-per $P --splay 1h --on-lost=$L -k a -- $JOB",
+        "@daily RUN -u rediss://a --cacert /none --password-file /none -k a /none",
+        "@daily redlock-run -n -k a b\n@daily redlock-run -w 0 -k a c",
+        "@daily redlock-run --standby -k a b\n@daily redlock-run -s -k a c",
+        "@reboot redlock-run -k a b &",
+        "@every 1h redlock-run --once-per 1h -k a b",
+        "@daily RUN -u one -k a b\n@daily RUN -u two -k a b",
+        "A=1\n@daily RUN -k $A b\nA=2\n@daily RUN -k $A b",
+        "@daily RUN -k a -c 'cd /a && flock x b'\n@daily RUN -k c -c 'cd /c && flock x d'",
+        "@daily redlock-run --url a status >b; c",
+        "@daily a=$(redlock-run status --failed) || mail ops",
+        "# redlock-run: ignore\n@daily a %b",
+    ] {
+        assert_eq!(output(crontab, User), "", "{crontab}");
+    }
+}
+
+#[test]
+fn times_are_compared_by_their_meaning() {
+    for (cron, schedule, are_same) in [
+        ("@weekly", "0 0 * * 7", true),
+        ("@hourly", "0 0-23 * * *", true),
+        ("*/20 3 * jan mon-wed", "CRON_TZ=No/Where 0,20,40 03 * 1 1,2,3", true),
+        ("0 0 1-31 * 1", "0 0 * * 0-6", true),
+        ("0 0 1,31 4 *", "0 0 1 4 *", true),
+        ("0 0 1 * 0-6", "0 0 1 * *", false),
+        ("0 0 1,29 2 *", "0 0 1 2 *", false),
+        ("0 0 * * 1-5", "0 0 * * 1-6", false),
+        ("0 0 1 1 *", "@monthly", false),
+        ("1 0 * * *", "@daily", false),
+    ] {
+        let line = format!("{cron} redlock-run --schedule '{schedule}' -k a b");
+        assert_eq!(output(&line, User).is_empty(), are_same, "{line}");
+    }
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_job_that_would_not_run_once_per_tick_is_found() {
+    assert_found_and_mended(User, &[
+        ("@daily a s3cret", "every host runs it", ["@", "# redlock-run: ignore\n@"]),
+        ("@daily rm /var/log/redlock-run", "every host runs it", ["rm", "RUN -k a rm"]),
+        ("@daily redlock-run -w 1h -k a b", "add --schedule '@daily'", ["redlock-run", "RUN"]),
+        ("TZ=UTC\n@daily redlock-run -k a b", "CRON_TZ=ZONE", ["-k", "--once-per 1d -k"]),
+        ("@hourly RUN -k a b s3cret", "write --schedule '@hourly'", ["RUN", "redlock-run --schedule '@hourly'"]),
+        ("@hourly bash -lc 'RUN -k a b'", "differ", ["@hourly", "@daily"]),
+        ("@hourly redlock-run --schedule 'TZ=UTC @daily' -k a b", "both places", ["@hourly", "@daily"]),
+        ("@reboot RUN -k a b", "leave out --schedule", ["RUN", "redlock-run"]),
+        ("@daily RUN -k a b\n\n@daily redlock-run --once-per 1d --key='a' c", "line 3: line 1 has", ["'a'", "c"]),
+        ("@daily RUN -u h -k $A b\n@daily RUN -u h -k $A c", "same key", ["A c", "A-c c"]),
+        ("@daily RUN --dry-run -k a b", "never runs", ["--dry-run", ""]),
+        ("@daily RUN -k a -c 'cd b; redlock-run --dry-run -k c d'", "never runs", ["--dry-run", ""]),
+        ("@daily RUN -k a b '%s3cret'", "at a %", ["%", r"\%"]),
+        ("@daily redlock-run status && curl a%20b", "at a %", ["%", r"\%"]),
+    ]);
+    assert_found_and_mended(System, &[
+        ("@daily RUN -k a b", "user column", ["RUN", "app RUN"]),
+        ("@daily cd a && RUN -k a b", "user column", ["cd", "app cd"]),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn work_without_the_lock_is_found() {
+    assert_found_and_mended(User, &[
+        ("@daily s3cret | RUN -k a b", "before the run", ["s3cret | RUN -k a b", "RUN -k a -c 'c | b'"]),
+        ("@daily RUN -k a b; s3cret", "after the run", ["b; s3cret", "-c 'b; c'"]),
+        ("@daily RUN -k a b || curl c", "after the run", ["b || curl c", "-c 'b || curl c'"]),
+        ("@daily redlock-run -n -k a b && curl c", "after the run", ["b && curl c", "-c 'b && curl c'"]),
+        ("@daily sh -c 'RUN -k a b | c'", "after the run", ["b | c", "-c \"b | c\""]),
+        ("@daily sh -c 'RUN -k a b' >c", "empties", [">", ">>"]),
+        ("@daily RUN -k a b 2> s3cret", "empties", [">", ">>"]),
+        ("@daily RUN -k a b &>c", "empties", [">", ">>"]),
+        ("@daily RUN -k a -c 'b s3cret &'", "remove the &", ["&", ""]),
+        ("@daily RUN -k a nice bash -c 'b &'", "remove the &", ["&", ""]),
+        ("SHELL=/bin/bash\n@daily RUN -k a -c 'b &>c'", "in dash", ["&>c", ">c 2>&1"]),
+        ("@daily RUN -k a docker exec b c", "client", ["RUN -k a docker exec b", "docker exec b RUN -k a"]),
+        (
+            "@daily RUN -k a flock -w 5 /s3cret b\n@daily RUN -k c -c 'cd d; flock -w 5 /s3cret e'",
+            "line 2: line 1 uses the same flock",
+            ["flock -w 5 /s3cret", "redlock-run -w 5 --key db --"],
+        ),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
+fn a_line_that_is_refused_or_cannot_be_checked_is_found() {
+    assert_found_and_mended(User, &[
+        ("@daily RUN --timelimit=s3cret -k a b", "mean --time-limit", ["timelimit=s3cret", "time-limit 1h"]),
+        ("@daily RUN b s3cret", "no key", [" b", " -k a b"]),
+        ("@daily RUN –key a b", "U+2013", ["–", "--"]),
+        ("@daily RUN -V -k a b", "version", ["-V", ""]),
+        ("@daily RUN --slots $N -k a b", "combined", ["--slots $N", ""]),
+        ("@daily RUN -k a redlock-run -t 0 -k b c", "TTL", ["-t 0", ""]),
+        ("@daily redlock-run --schedule \"$S\" -k a b", "from a variable", ["$S", "@daily"]),
+        ("@daily RUN $OPTIONS -k a b", "could contain options", ["$OPTIONS", "-q"]),
+        ("@daily su -c 'RUN -k a b'", "other quotes", ["su -c 'RUN -k a b'", "RUN -k a b"]),
+        ("@daily RUN -k a -c 'it's'", "within quotes", ["t's", r"t\'\''s"]),
+        (r"@daily RUN -k a b \", "backslash", [r"\", "c"]),
+        ("0 0 * * RUN -k a b", "cron's times", ["* *", "* * *"]),
+        ("0 0 * * * * RUN -k a b", "count the columns", ["* R", "R"]),
+    ]);
+    let endless = format!("@daily {}b", "redlock-run -n -k a ".repeat(100));
+    assert!(output(&endless, User).contains("cannot be checked"));
+}

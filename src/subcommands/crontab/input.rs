@@ -1,0 +1,76 @@
+//! Reads the crontab that a subcommand is given.
+
+use crate::cli::CrontabArgs;
+use crate::config::decode_to_utf8;
+use crate::crontab::{CrontabFormat, UnexpectedUserColumn};
+use crate::escape::quote;
+use crate::exit_status::{UserError, config_error, usage_error};
+use crate::stderr::describe_io_error;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+
+/// Far above any real crontab: 10,000 jobs need about a quarter of this size.
+const MAX_CRONTAB_BYTES: usize = 4 << 20;
+
+pub(super) struct CrontabInput {
+    pub(super) text: Vec<u8>,
+    pub(super) format: CrontabFormat,
+}
+
+impl CrontabInput {
+    /// `example` is a call of the subcommand, for the hint of an error.
+    pub(super) fn read(args: &CrontabArgs, example: &str) -> Result<Self, UserError> {
+        let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
+        let is_system = args.system || file.is_some_and(is_system_crontab);
+        let format = if is_system { CrontabFormat::System } else { CrontabFormat::User };
+        let text = read_crontab(file).map_err(|error| {
+            error.hint(format!("name a crontab file, or run: crontab -l | redlock-run {example}"))
+        })?;
+        Ok(Self { text, format })
+    }
+}
+
+pub(super) fn user_column_error(consequence: &str, column: &UnexpectedUserColumn) -> UserError {
+    let UnexpectedUserColumn { line, user } = column;
+    usage_error(format!("{consequence}, because the command of line {line} begins with '{user}'"))
+        .hint(
+            "add --system for a crontab with a user column, or else remove the user from that line",
+        )
+}
+
+/// Only the directory is resolved, because a file in /etc/cron.d may be a link to another place.
+fn is_system_crontab(file: &Path) -> bool {
+    let directory = Path::new(".").join(file).with_file_name("").canonicalize().ok();
+    let is_in = |place| Path::new(place).canonicalize().is_ok_and(|place| Some(place) == directory);
+    is_in("/etc/cron.d") || is_in("/etc") && file.ends_with("crontab")
+}
+
+fn read_crontab(file: Option<&Path>) -> Result<Vec<u8>, UserError> {
+    let (name, bytes) = match file {
+        Some(file) => {
+            (quote(file.as_os_str().as_encoded_bytes()), File::open(file).and_then(read_past_limit))
+        }
+        None if io::stdin().is_terminal() => {
+            return Err(usage_error("no crontab is given"));
+        }
+        None => ("standard input".to_owned(), read_past_limit(io::stdin())),
+    };
+    let refuse = |why: &str| config_error(format!("cannot read {name}: {why}"));
+    let bytes = bytes.map_err(|error| refuse(&describe_io_error(&error)))?;
+    if bytes.len() > MAX_CRONTAB_BYTES {
+        return Err(refuse(&format!("a crontab may have {} MiB at most", MAX_CRONTAB_BYTES >> 20)));
+    }
+    let text = decode_to_utf8(bytes);
+    if text.contains(&0) {
+        return Err(refuse("it contains NUL bytes, so it is not a text in UTF-8"));
+    }
+    Ok(text)
+}
+
+/// Reads one byte more than a crontab may have, at most.
+fn read_past_limit(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(MAX_CRONTAB_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
