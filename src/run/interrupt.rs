@@ -4,7 +4,15 @@ use crate::child::{PreparedJob, Signals};
 use crate::client::Interrupt;
 use std::os::fd::BorrowedFd;
 
-/// Interrupts a wait after a given number of fatal signals.
+/// Which fatal signal interrupts a wait.
+#[derive(Clone, Copy)]
+pub(super) enum InterruptAt {
+    FirstSignal,
+    /// For a release, so that a single signal does not leave the lock held until it expires.
+    SecondSignal,
+}
+
+/// Interrupts a wait when fatal signals arrive.
 pub(super) struct SignalInterrupt<'a> {
     signals: &'a mut Signals,
     /// How many more fatal signals must arrive before the wait is interrupted.
@@ -16,8 +24,12 @@ pub(super) struct SignalInterrupt<'a> {
 }
 
 impl<'a> SignalInterrupt<'a> {
-    pub(super) fn new(signals: &'a mut Signals, count: u32) -> Self {
-        Self { signals, signals_left: count, last_signal: None, prepared: None }
+    pub(super) fn new(signals: &'a mut Signals, at: InterruptAt) -> Self {
+        let signals_left = match at {
+            InterruptAt::FirstSignal => 1,
+            InterruptAt::SecondSignal => 2,
+        };
+        Self { signals, signals_left, last_signal: None, prepared: None }
     }
 
     pub(super) fn reaping_orphans_of(self, prepared: &'a PreparedJob) -> Self {
