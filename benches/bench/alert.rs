@@ -25,8 +25,9 @@ const ALERTS: usize = 7;
 
 /// `rounds` is the number of jobs, up to 1000.
 pub(crate) fn show(server: &Server, rounds: usize) {
-    let (jobs, ours) = (rounds.min(1000), crate::cycle::program());
-    let programs: Vec<_> = crate::old_programs().into_iter().chain([ours.clone()]).collect();
+    let (jobs, ours) = (rounds.min(1000), crate::programs::program());
+    let programs: Vec<_> =
+        crate::programs::old_programs().into_iter().chain([ours.clone()]).collect();
     println!(
         "\nstatus --failed --overdue for {jobs} jobs with full histories: ms of Redis's CPU time, and kB from Redis"
     );

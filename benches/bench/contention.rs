@@ -4,8 +4,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::cost;
-use crate::cycle::program;
 use crate::etcd::Etcd;
+use crate::programs::program;
 use crate::server::Server;
 use crate::table::quantile;
 
@@ -24,7 +24,7 @@ pub(crate) fn show(server: &Server, etcd: Option<&Etcd>) {
     let contenders: [(&str, Option<Vec<String>>); 4] = [
         ("flock FILE", Some(["/usr/bin/flock", "flock.lock"].map(str::to_owned).into())),
         ("redlock-run, TCP", Some(ours(program()))),
-        ("OLD, TCP", crate::old_programs().pop().map(ours)),
+        ("OLD, TCP", crate::programs::old_programs().pop().map(ours)),
         ("etcdctl lock, TCP", etcd.map(|etcd| etcd.lock.clone())),
     ];
     let mut rows: Vec<_> = contenders

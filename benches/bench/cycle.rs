@@ -5,6 +5,7 @@ use std::{ffi::OsStr, path::Path, process::Command, time::Duration};
 use crate::cost::{self, Cost, system_calls};
 use crate::etcd::Etcd;
 use crate::light;
+use crate::programs::program;
 use crate::server::Server;
 use crate::table::{median, p10, p90, quantile};
 
@@ -68,7 +69,7 @@ pub(crate) fn compare(server: &Server, etcd: Option<&Etcd>, rounds: usize) {
     let tls = format!("rediss://127.0.0.1:{}", server.tls_port);
     let program = &program();
     // Another build to compare with.
-    let old = crate::old_programs().pop().unwrap_or_default();
+    let old = crate::programs::old_programs().pop().unwrap_or_default();
     let idiom = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/idiom.sh");
     let unix = Server::URL;
     let mut contenders = vec![
@@ -183,12 +184,6 @@ pub(crate) fn compare_nodes(rounds: usize) {
         );
     }
     println!("Each further node adds {adds:.2}.");
-}
-
-/// What is measured: what `make build` has built, unless the benchmark was started by hand.
-pub(crate) fn program() -> String {
-    std::env::var("REDLOCK_RUN_BIN")
-        .unwrap_or_else(|_| env!("CARGO_BIN_EXE_redlock-run").to_owned())
 }
 
 /// Runs all of them so many times, interleaved. What does not work here is left out.

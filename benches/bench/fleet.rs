@@ -66,7 +66,7 @@ fn output() -> String {
 }
 
 fn start(url: &str, line: &str) -> Child {
-    let mut command = Command::new(crate::cycle::program());
+    let mut command = Command::new(crate::programs::program());
     command
         .args(line.split(' '))
         .env("REDLOCK_RUN_CONFIG", "/dev/null")

@@ -19,10 +19,10 @@ pub(crate) fn show(server: &Server) {
     );
     println!("KiB of memory (PSS) for each wrapper with its guard");
     println!("{:38}{:>8}{:>11}{:>8}", "", "requests", "processor", "memory");
-    let program = crate::cycle::program();
+    let program = crate::programs::program();
     row(server, "1 holder", &program, 1);
     row(server, "1000 holders", &program, 1000);
-    if let Some(old) = crate::old_programs().pop() {
+    if let Some(old) = crate::programs::old_programs().pop() {
         row(server, "1000 holders, OLD", &old, 1000);
     }
 }

@@ -21,6 +21,7 @@ mod fleet;
 mod handoff;
 mod holders;
 mod light;
+mod programs;
 mod server;
 mod slow_link;
 mod table;
@@ -48,6 +49,10 @@ fn main() -> ExitCode {
         return ExitCode::from(64);
     }
     let server = Server::start();
+    if let Err(error) = programs::copy_all() {
+        eprintln!("bench: {error}; OLD needs absolute paths, with colons between them");
+        return ExitCode::from(64);
+    }
     if only.is_empty() {
         let etcd = etcd::Etcd::start();
         if etcd.is_none() {
@@ -68,10 +73,4 @@ fn main() -> ExitCode {
         alert::show(&server, rounds);
     }
     ExitCode::SUCCESS
-}
-
-/// The paths in `OLD`.
-fn old_programs() -> Vec<String> {
-    let paths = env::var("OLD").unwrap_or_default();
-    paths.split(':').filter(|path| !path.is_empty()).map(str::to_owned).collect()
 }

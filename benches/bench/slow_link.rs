@@ -8,8 +8,8 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use crate::cost;
-use crate::cycle::program;
 use crate::etcd::Etcd;
+use crate::programs::program;
 use crate::server::Server;
 use crate::table::quantile;
 
@@ -30,7 +30,7 @@ pub(crate) fn show(server: &Server, etcd: Option<&Etcd>) {
             [&program, "--url", &url, "--key", "far", "--"].map(str::to_owned).into()
         })
     };
-    let old = crate::old_programs().pop();
+    let old = crate::programs::old_programs().pop();
     let rows = [
         ("redlock-run", Some((ours(program()), server.port))),
         ("OLD", old.map(|old| (ours(old), server.port))),
