@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::support::jobs::{IGNORES_TERM, sh};
-use crate::support::lease::{Death, end_of_lease, judge_death, last_seen_alive};
+use crate::support::lease::{Death, KILL_MARGIN, end_of_lease, judge_death, last_seen_alive};
 use crate::support::wait::SOON;
 use crate::support::{
     JobDir, Mode, Proxy, Server, container, in_parallel, stalls, trials, wait_until,
@@ -72,7 +72,7 @@ fn trial(number: u32, fault: fn(&mut Server, &Proxy)) -> Option<Death> {
     let alive = last_seen_alive(&[job]);
     run.finish().any_output().within(Duration::from_secs(30)).expect_status(79);
     assert!(run.processes().is_empty(), "a process of the job survived");
-    is_last.then(|| judge_death(end, alive))
+    is_last.then(|| judge_death(end, KILL_MARGIN, alive))
 }
 
 #[test]

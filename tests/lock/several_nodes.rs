@@ -6,7 +6,7 @@ use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS, WOKEN_WITHIN, await_new_wait};
-use crate::support::lease::assert_dead_before;
+use crate::support::lease::assert_dead_with_margin;
 use crate::support::stalls;
 use crate::support::wait::SOON;
 use crate::support::{Mode, Outcome, Proxy, Run, Server, in_parallel, trials, wait_until};
@@ -137,7 +137,9 @@ fn without_a_majority_the_job_is_dead_before_its_lease_ends() {
         let stopped_at = SystemTime::now();
         servers[1..].iter().for_each(Server::pause);
         // Even a renewal in flight was sent before the pause, so its lease ends within 2 s.
-        assert_dead_before(stopped_at + Duration::from_secs(2), &[job]);
+        let end = stopped_at + Duration::from_secs(2);
+        // KILL is due earlier by a drift of 22 ms and a margin of 50 ms.
+        assert_dead_with_margin(end, Duration::from_millis(72), &[job]);
         run.finish().any_output().expect_status(79);
     });
 }

@@ -55,7 +55,7 @@ pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
 /// expire. The run is repeated if it has lost its lock (79) and a single stall was that long.
 /// See [`stalls::until_conclusive`].
 pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Option<Outcome> {
-    stalls::until_conclusive(|| {
+    stalls::until_conclusive_or_stalled_for(stall, || {
         let started = Instant::now();
         Some(run())
             .filter(|outcome| outcome.code() != Some(79) || stalls::longest_since(started) < stall)

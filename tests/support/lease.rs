@@ -41,39 +41,49 @@ pub(crate) fn last_seen_alive(processes: &[Process]) -> SystemTime {
 
 /// How long before the end of a lease of 3 s the KILL comes: a drift of 1 % and 2 ms, a margin of
 /// a fortieth.
-const KILL_MARGIN: Duration = Duration::from_millis(107);
+pub(crate) const KILL_MARGIN: Duration = Duration::from_millis(107);
 
 /// Whether a job was dead before its lease ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Death {
     InTime,
-    /// It was late, but by no more than the machine has stalled.
+    /// It was late, but the machine stalled from when KILL was due.
     LateInStall,
 }
 
-/// Judges a job that was last seen `alive` then, and whose lease ended at `end`. Fails if it was
-/// later than stalls explain. Each verdict goes to the file that `REDLOCK_DEATHS` names, so that
-/// `scripts/test` can count the late jobs, and fail if they are the majority.
+/// Judges a job that was last seen `alive` then, whose lease ended at `end`, and whose KILL was due
+/// `margin` before that. If the job has outlived the lease, stalls must explain the whole time since
+/// KILL was due, except for what the detector cannot see.
+///
+/// Each verdict goes to the file that `REDLOCK_DEATHS` names, so that `scripts/test` can count the
+/// late jobs, and fail if they are the majority.
 #[track_caller]
-pub(crate) fn judge_death(end: SystemTime, alive: SystemTime) -> Death {
-    let Ok(late) = alive.duration_since(end) else {
+pub(crate) fn judge_death(end: SystemTime, margin: Duration, alive: SystemTime) -> Death {
+    let Ok(past_end) = alive.duration_since(end) else {
         append_to_list("REDLOCK_DEATHS", "in time");
         return Death::InTime;
     };
-    let stalled = stalls::between(end - KILL_MARGIN, alive);
-    let facts =
-        format!("alive {late:?} after the lease's end; the machine stalled for {stalled:?}");
-    assert!(late <= stalled, "{facts}");
+    stalls::await_probes();
+    let (late, stalled) = (margin + past_end, stalls::between(end - margin, alive));
+    let facts = format!("alive {late:?} after KILL was due; the machine stalled for {stalled:?}");
+    assert!(late <= stalled + stalls::INTERVAL, "{facts}");
     println!("{facts}");
     append_to_list("REDLOCK_DEATHS", "late");
     Death::LateInStall
 }
 
-/// Asserts that all `processes` die before `end`. See [`judge_death`].
+/// Asserts that all `processes` die before `end`. Their signal must be due at least
+/// [`KILL_MARGIN`] earlier. See [`judge_death`].
 #[track_caller]
 pub(crate) fn assert_dead_before(end: SystemTime, processes: &[Process]) {
+    assert_dead_with_margin(end, KILL_MARGIN, processes);
+}
+
+/// Like [`assert_dead_before`], for a shorter lease, whose KILL is due `margin` before its `end`.
+#[track_caller]
+pub(crate) fn assert_dead_with_margin(end: SystemTime, margin: Duration, processes: &[Process]) {
     stalls::watch();
-    if judge_death(end, last_seen_alive(processes)) == Death::LateInStall {
+    if judge_death(end, margin, last_seen_alive(processes)) == Death::LateInStall {
         super::skip(stalls::TOO_SLOW);
     }
 }

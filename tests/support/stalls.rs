@@ -4,6 +4,7 @@
 //! A time limit that is missed by more than the stalls fails the test. If the stalls explain the
 //! miss, the test has proved nothing, and is reported as skipped.
 
+use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::path::Path;
 use std::process::Command;
@@ -14,8 +15,8 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::libc;
 
 /// The time between two probes. A shorter time would cost the tests more than a few percent of each
-/// processor.
-const INTERVAL: Duration = Duration::from_millis(50);
+/// processor. A stall is noticed only when the next probe is due, so this much of it can go unseen.
+pub(super) const INTERVAL: Duration = Duration::from_millis(50);
 
 /// A probe that ends later than this counts as a stall. On an idle machine it takes about 1 ms.
 const TOLERATED: Duration = Duration::from_millis(5);
@@ -28,6 +29,9 @@ type Stall = (SystemTime, SystemTime);
 
 static STALLS: Mutex<Vec<Stall>> = Mutex::new(Vec::new());
 
+/// For each processor, when its last probe ended. Later stalls are not yet in [`STALLS`].
+static PROBED_UNTIL: Mutex<BTreeMap<usize, Instant>> = Mutex::new(BTreeMap::new());
+
 /// Starts the detector, unless it is running. It has one thread per processor, because each
 /// processor has its own run queue and can stall alone.
 pub(crate) fn watch() {
@@ -38,11 +42,20 @@ pub(crate) fn watch() {
             thread::spawn(move || {
                 pin_to_cpu(processor);
                 loop {
+                    PROBED_UNTIL.lock().expect("not poisoned").insert(processor, Instant::now());
                     probe(program);
                 }
             });
         }
     });
+}
+
+/// Waits until all stalls so far are known. A stall is recorded only when its probe has ended.
+pub(super) fn await_probes() {
+    let now = Instant::now();
+    while PROBED_UNTIL.lock().expect("not poisoned").values().any(|until| *until < now) {
+        thread::sleep(TOLERATED);
+    }
 }
 
 /// The total stall time between `from` and `to`. Stalls before the first call of `watch` are not
@@ -106,20 +119,31 @@ pub(crate) fn assert_in_time(what: &str, late: Duration, stalled: Duration) {
 }
 
 /// Repeats a `trial` that returns `None` if the machine was too slow for its set-up. If that
-/// happens each time, reports the test as skipped, and says whether the machine has really stalled.
+/// happens each time, the test is skipped if the machine has really stalled, and fails otherwise.
 #[allow(dead_code)] // Not used by the other test programs.
-pub(crate) fn until_conclusive<T>(mut trial: impl FnMut() -> Option<T>) -> Option<T> {
+#[track_caller]
+pub(crate) fn until_conclusive<T>(trial: impl FnMut() -> Option<T>) -> Option<T> {
+    until_conclusive_or_stalled_for(INTERVAL, trial)
+}
+
+/// Like [`until_conclusive`], for a trial that a single `stall` of a known length can spoil.
+#[track_caller]
+pub(super) fn until_conclusive_or_stalled_for<T>(
+    stall: Duration,
+    mut trial: impl FnMut() -> Option<T>,
+) -> Option<T> {
     const TRIES: u32 = 10;
     watch();
     let began = Instant::now();
     let result = (0..TRIES).find_map(|_| trial());
     if result.is_none() {
-        let has_stalled = longest_since(began) > INTERVAL;
-        super::skip(if has_stalled {
-            TOO_SLOW
-        } else {
-            "it never reached its case, although the machine did not stall"
-        });
+        await_probes();
+        let longest = longest_since(began);
+        assert!(
+            longest >= stall,
+            "none of {TRIES} tries reached its case, although the longest stall was only {longest:?}"
+        );
+        super::skip(TOO_SLOW);
     }
     result
 }
