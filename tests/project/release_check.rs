@@ -1,5 +1,7 @@
-//! `scripts/release-check`, in a repository whose checks only log that they have run.
+//! `scripts/release-check`, in a repository whose checks only log that they have run, and
+//! `scripts/verdicts`.
 
+use crate::support::jobs::write_executable;
 use crate::support::{JobDir, Outcome, Run, tools};
 
 const CHECKS: &str = "# a comment
@@ -47,4 +49,25 @@ fn an_interrupted_check_has_not_passed_although_it_exits_with_0() {
     let Some(dir) = repository() else { return };
     check(&dir, &[], "kill $PPID", "one two").stdout_contains("interrupted").expect_status(1);
     check(&dir, &[], "true", "two three").any_output().expect_status(0);
+}
+
+/// Runs `scripts/verdicts` in a project whose only test is `lock::one`, and in which the shell code
+/// `tests` stands for `scripts/test`.
+fn verdicts(modules: &str, tests: &str) -> Outcome {
+    let dir = JobDir::new();
+    std::fs::create_dir(dir.path().join("scripts")).expect("a folder");
+    dir.script("scripts/verdicts", include_str!("../../scripts/verdicts"));
+    for (file, code) in [("cargo", "echo 'lock::one: test'"), ("scripts/test", tests)] {
+        write_executable(&dir.path().join(file), &format!("#!/bin/sh\n{code}\n"), 0o755);
+    }
+    let line = format!("PATH=$PWD:$PATH CARGO_TARGET_DIR=. bash scripts/verdicts {modules}");
+    Run::of("sh", ["-c", &line]).in_dir(dir.path()).finish()
+}
+
+#[test]
+fn a_skipped_test_a_failed_test_and_an_empty_module_each_fail_the_verdicts() {
+    verdicts("lock::", ": >skipped").expect_status(0);
+    verdicts("lock::", "echo lock::one >skipped").stderr_contains("no verdict").expect_status(1);
+    verdicts("lock::", "exit 101").expect_status(101);
+    verdicts("lock:: gone::", ":").stderr_contains("gone:: has no test").expect_status(1);
 }
