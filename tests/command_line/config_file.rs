@@ -1,5 +1,6 @@
 //! The settings file: when it is read, and what is taken from it.
 
+use crate::support::job_dir::chmod;
 use std::fs;
 
 use crate::support::jobs::KEY;
@@ -143,4 +144,26 @@ fn colour_codes_from_a_terminal_are_named() {
         .finish()
         .stderr_contains("line 1: contains the colour codes")
         .expect_status(78);
+}
+
+#[test]
+fn check_warns_of_a_password_anywhere_in_a_file_that_all_can_read() {
+    let server = Server::start();
+    let file = server.dir().join("settings");
+    for (text, has_password) in [
+        ("redis://a\nREDLOCK_RUN_PASSWORD=secret", true),
+        ("redis://:secret@a", true),
+        ("'redis://a, rediss://jobs:secret@b'", true),
+        ("unix:///a.sock?password=secret", true),
+        ("redis://a\nREDLOCK_RUN_SENTINEL=redis://:secret@master", true),
+        ("redis://jobs@a\nREDLOCK_RUN_SENTINEL=master", false),
+    ] {
+        fs::write(&file, format!("REDLOCK_RUN_URL={text}")).expect("a file");
+        for (mode, warns) in [(0o644, has_password), (0o640, false)] {
+            chmod(&file, mode);
+            // The address in the environment comes first, so those in the file need not exist.
+            let outcome = Run::on(&server, ["check"]).env("REDLOCK_RUN_CONFIG", &file).finish();
+            outcome.check(outcome.stdout_text().contains("can be read by others") == warns, text);
+        }
+    }
 }
