@@ -193,3 +193,24 @@ fn a_password_on_the_line_of_another_setting_is_not_shown() {
     let outcome = Run::without_url(line).env("REDLOCK_RUN_URL", url).finish();
     outcome.stderr_contains(" REDLOCK_RUN_PASSWORD=…: no such socket;").expect_status(69);
 }
+
+#[test]
+fn a_hint_that_repeats_the_options_hides_their_secrets() {
+    let server = Server::start();
+    let harmless = "--user bob -nu a:1,b:2 --password-file /dev/null --note menu";
+    for (options, shown) in [
+        ("--user bob:S3cret", "--user 'bob:…'"),
+        ("--user=bob:S3cret -n", "'--user=bob:…' -n"),
+        ("-u bob:S3cret", "-u '…'"),
+        ("-nubob:S3cret@host", "'-nu…'"),
+        ("--url redis://bob:S3cret@host", "--url 'redis://bob:…@host'"),
+        ("--sentinel :S3cret@master", "--sentinel '…'"),
+        ("--password-file S3cret", "--password-file '…'"),
+        ("--token S3cret", "--token '…'"),
+        (harmless, harmless),
+    ] {
+        run(&server, &format!("{options} ./x.lock true"))
+            .stderr_contains(&format!("redlock-run {shown} --key ./x.lock -- true\n"))
+            .expect_status(64);
+    }
+}
