@@ -1,7 +1,7 @@
 //! Guesses what an unknown option may have meant. It is better to make no guess than a far-fetched
 //! one.
 
-use super::is_subcommand;
+use super::{is_subcommand, words_before_double_dash};
 use clap::Command;
 use std::ffi::OsString;
 
@@ -29,6 +29,7 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
         ("-a", value) if value.is_some() || is_attached => {
             Some("did you mean --password-file FILE?")
         }
+        ("--force" | "-f", _) if subcommand.is_none() => hint_for_forced_run(words),
         // These options belong to flock(1), and are not needed here.
         ("-o" | "--close", _) if subcommand.is_none() => {
             Some("leave it out: processes that outlive the command never keep the lock")
@@ -63,6 +64,18 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
         .or_else(|| spelling_hint(name?, subcommand.unwrap_or(&all)))
         .or_else(|| hint_for_misplaced_option(name?, subcommand, &all))
         .unwrap_or_else(help)
+}
+
+/// Returns how to run a job that one of the options in `words` would skip.
+fn hint_for_forced_run(words: &[OsString]) -> Option<&'static str> {
+    words_before_double_dash(words).iter().find_map(|word| {
+        match word.to_str()?.split('=').next()? {
+            "--schedule" => Some("to run the job again, leave --schedule out"),
+            "--once-per" => Some("to run the job again, leave --once-per out"),
+            "--newest" => Some("to run an older version, leave --newest out"),
+            _ => None,
+        }
+    })
 }
 
 /// Returns a hint that names our equivalent if `option` is another tool's name for an option of a
