@@ -1,41 +1,111 @@
 //! Finds the script that an interpreter runs, so that `sh a.sh` and `sh b.sh` count as two
 //! different programs, and not as one program with different arguments.
+//!
+//! Hosts with different releases compare their results. So a change here may turn a script into
+//! `None`, which matches every script, but never into another word.
 
 use super::command::base_name;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 const SHELLS: [&str; 7] = ["ash", "bash", "dash", "fish", "ksh", "sh", "zsh"];
-const OTHER_INTERPRETERS: [&str; 9] =
-    ["Rscript", "java", "lua", "node", "perl", "php", "pwsh", "python", "ruby"];
 
-/// The interpreter options that take the next word as their value. That word is skipped in the
-/// search for the script's name.
-const INTERPRETER_OPTIONS_WITH_VALUE: [&str; 9] =
+/// The options that take the next word as their value in some interpreters, but not in all.
+const AMBIGUOUS_OPTIONS: [&str; 9] =
     ["-o", "-O", "-W", "-X", "-d", "-I", "-r", "-cp", "-classpath"];
+
+/// The long options whose value is code, in lower case.
+const LONG_OPTIONS_WITH_CODE: [&str; 5] = ["--eval", "--print", "--run", "--command", "-command"];
+
+/// How an interpreter reads its options.
+struct Interpreter {
+    is_shell: bool,
+    /// Those of [`AMBIGUOUS_OPTIONS`] that take a value here.
+    options_with_value: &'static [&'static str],
+    /// The letters with which no later word is the script, as the `e` in `perl -le CODE`.
+    code_letters: &'static str,
+    /// The letters that take the rest of their word as a value, as the `M` in `perl -Mlocale`.
+    value_letters: &'static str,
+}
+
+/// What a word means that follows the interpreter's name.
+enum Word {
+    Flag,
+    OptionWithValue,
+    /// The next word is shell code, or the name of a module or file.
+    OptionWithScript,
+    /// The code has no name, or we cannot tell which word names it.
+    NoScript,
+    Script,
+}
+
+impl Interpreter {
+    fn named(program: &str) -> Option<Self> {
+        let name = program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+        let is_shell = SHELLS.contains(&name);
+        let (options_with_value, code_letters, value_letters): (&[_], _, _) = match name {
+            "bash" => (&["-o", "-O"], "cs", ""),
+            _ if is_shell => (&["-o"], "cs", ""),
+            "python" => (&["-W", "-X"], "cm", "WX"),
+            "perl" => (&["-I"], "eE", "CDFIMdimx"),
+            "ruby" => (&["-I", "-X", "-r"], "e", "CEFIKWXirx"),
+            "php" => (&["-d"], "BERfr", "cdz"),
+            "node" => (&["-r"], "ep", ""),
+            "lua" => (&[], "e", "l"),
+            "java" => (&["-cp", "-classpath"], "", ""),
+            "pwsh" => (&["-o"], "", ""),
+            "Rscript" => (&[], "", ""),
+            _ => return None,
+        };
+        Some(Self { is_shell, options_with_value, code_letters, value_letters })
+    }
+
+    fn classify(&self, word: &str) -> Word {
+        let name = word.split('=').next().unwrap_or(word).to_lowercase();
+        match word {
+            _ if self.options_with_value.contains(&word) => Word::OptionWithValue,
+            _ if AMBIGUOUS_OPTIONS.contains(&word) => Word::NoScript,
+            _ if LONG_OPTIONS_WITH_CODE.contains(&name.as_str()) => Word::NoScript,
+            "-" | "-c" | "-e" if !self.is_shell => Word::NoScript,
+            _ if word.starts_with("--") => Word::Flag,
+            _ if word.starts_with('-') => self.classify_short_options(word),
+            _ => Word::Script,
+        }
+    }
+
+    fn classify_short_options(&self, word: &str) -> Word {
+        let options =
+            word.split(|letter| self.value_letters.contains(letter)).next().unwrap_or(word);
+        match options.find(|letter| self.code_letters.contains(letter)).map(|at| &word[at..]) {
+            None => Word::Flag,
+            Some("c") if self.is_shell => Word::OptionWithScript,
+            // These are `python -m MODULE` and `php -f FILE`.
+            Some("m" | "f") => Word::OptionWithScript,
+            Some(_) => Word::NoScript,
+        }
+    }
+}
 
 /// Returns the script, module or archive that an interpreter runs, or the first word of a shell's
 /// `-c`. `program` is the command's first word, or the program that this word launches. Returns
-/// `None` if `program` is no interpreter, or if it is given code that has no name.
+/// `None` if `program` is no interpreter, if it is given code that has no name, and in case of
+/// doubt, because an argument that is mistaken for the script may differ between hosts.
 pub(super) fn interpreted_script<'a>(command: &'a [OsString], program: &str) -> Option<&'a OsStr> {
-    let name = program.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let is_shell = SHELLS.contains(&name);
-    if !is_shell && !OTHER_INTERPRETERS.contains(&name) {
-        return None;
-    }
+    let interpreter = Interpreter::named(program)?;
     let mut words = command.iter().skip_while(|word| base_name(word) != program).skip(1);
     loop {
         let word = words.next()?;
-        match word.as_bytes() {
-            [b'-', letters @ .., b'c'] if is_shell && !letters.contains(&b'-') => {
-                return first_command_word(words.next()?);
-            }
-            b"-c" | b"-e" if !is_shell => return None,
-            _ if INTERPRETER_OPTIONS_WITH_VALUE.iter().any(|option| word == option) => {
+        match interpreter.classify(&word.to_string_lossy()) {
+            Word::Flag => {}
+            Word::OptionWithValue => {
                 words.next();
             }
-            [b'-', ..] => {}
-            _ => return Some(word),
+            Word::OptionWithScript if interpreter.is_shell => {
+                return first_command_word(words.next()?);
+            }
+            Word::OptionWithScript => return words.next().map(OsString::as_os_str),
+            Word::NoScript => return None,
+            Word::Script => return Some(word),
         }
     }
 }
@@ -60,6 +130,23 @@ mod tests {
             ("bash,--norc,-lc, HOST=web1 report>log", "bash", Some("report")),
             ("perl,-e,print 1", "perl", None),
             ("sh", "sh", None),
+            ("bash,-O,extglob,a.sh,web1", "bash", Some("a.sh")),
+            ("perl,-I,lib,-Mlocale,a.pl,web1", "perl", Some("a.pl")),
+            ("php,-d,a=1,-f,a.php,web1", "php", Some("a.php")),
+            ("python3,-Wonce,-um,report,web1", "python3", Some("report")),
+            ("node,--no-warnings,-r,env,a.js", "node", Some("a.js")),
+            ("python3,-O,a.py,web1", "python3", None),
+            ("python3,-I,a.py,web1", "python3", None),
+            ("python3,-mreport,web1", "python3", None),
+            ("python3,-uc,go('web1')", "python3", None),
+            ("python3,-,web1", "python3", None),
+            ("perl,-W,a.pl,web1", "perl", None),
+            ("perl,-le,go web1", "perl", None),
+            ("ruby,-d,a.rb,web1", "ruby", None),
+            ("php,-r,go();,web1", "php", None),
+            ("node,--eval=go(),web1", "node", None),
+            ("sh,-ce,report web1", "sh", None),
+            ("sh,-s,web1", "sh", None),
             ("backup,--shell,sh,web1", "backup", None),
         ] {
             let words: Vec<OsString> = line.split(',').map(Into::into).collect();

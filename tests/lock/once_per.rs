@@ -479,3 +479,22 @@ fn jobs_of_one_interpreter_are_told_apart_by_their_scripts() {
         run(other).stderr_contains("(another command)").expect_status(78);
     }
 }
+
+#[test]
+fn an_interpreters_option_does_not_turn_an_argument_into_the_script() {
+    let dir = JobDir::new();
+    // Only the interpreter's name matters.
+    write_executable(&dir.path().join("python3"), "#!/bin/sh\n", 0o755);
+    for job in ["./python3 -O a.py ", "./python3 -I a.py ", "sh -ce true\t"] {
+        for option in ["--once-per 1h", "--schedule @daily"] {
+            let server = Server::start();
+            let run = |host: &str| {
+                let line = format!("-q {option} --key {KEY} {job}{host}");
+                Run::on(&server, line.split(' ')).in_dir(dir.path()).finish()
+            };
+            run("web1").any_output().expect_status(0);
+            attribute_tick_to_another_host(&server);
+            run("web2").any_output().expect_status(0);
+        }
+    }
+}
