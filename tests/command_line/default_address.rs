@@ -101,6 +101,19 @@ fn under_sudo_or_su_the_default_address_is_refused_with_a_hint() {
     });
 }
 
+#[test]
+fn an_option_of_the_command_is_not_taken_for_a_login_option_of_runuser() {
+    let Some(runuser) = tools::find("runuser") else { return };
+    if !host::possible() || !tools::root() {
+        return;
+    }
+    host::on_another_host(|| {
+        let _redis = local_redis();
+        let line = ["-u", "root", "--", scratch::program(), "-k", KEY, "--", "ls", "-ld", "/"];
+        Run::of(&runuser, line).finish().stdout_contains(" /\n").stderr(WARNING).expect_status(0);
+    });
+}
+
 /// A line of the example crontab, as cron runs it, with `job` in place of the example's.
 fn crontab_line(job: &Path) -> String {
     let example = include_str!("../../examples/cron/crontab");
