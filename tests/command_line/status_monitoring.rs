@@ -1,5 +1,6 @@
 //! `status` for monitoring: locks whose runs fail or are missed, and metrics.
 
+use crate::support::pty::Pty;
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::{Command, Stdio};
@@ -266,4 +267,43 @@ fn keys_that_resemble_side_keys_or_patterns_are_checked_too() {
         Run::on(&server, ["--key", key, "false"]).finish().expect_status(1);
         status(&server, &[&["--failed"], names].concat()).stdout_contains(key).expect_status(1);
     }
+}
+
+#[test]
+fn a_pattern_beside_a_named_slot_does_not_change_the_slots_verdict() {
+    let server = Server::start();
+    for (slot, code) in [("2", 3), ("1", 0)] {
+        let job = sh(&server, &["--slots", "2"], &format!("exit {code}"));
+        job.env("REDLOCK_RUN_SLOT", slot).finish().expect_status(code);
+    }
+    for name in ["never:slot:2", "never:slot:1", "job:slot:2", "job:slot:3"] {
+        let alone = status(&server, &["--failed", name]).stdout_text();
+        status(&server, &["--failed", "x*", name]).stdout(&alone).expect_status(1);
+        status(&server, &["--failed", "j*", name]).stdout_contains(&alone).expect_status(1);
+    }
+    let listing = status(&server, &["j*"]).stdout_text();
+    status(&server, &["j*", "job:slot:2"]).stdout(listing).expect_status(0);
+}
+
+#[test]
+fn brackets_are_a_name_by_themselves_and_a_pattern_too_beside_a_pattern() {
+    let server = Server::start();
+    let check = |names: &[&str]| status(&server, &[&["--failed"], names].concat());
+    check(&["job[12]"]).stdout("job[12]: no run is known\n").expect_status(1);
+    check(&["x*", "job[12]"]).expect_status(0);
+    for key in ["job1", "job[12]"] {
+        Run::on(&server, ["-k", key, "false"]).finish().expect_status(1);
+        check(&["x*", "job[12]"]).stdout_contains(&format!("{key}: last run")).expect_status(1);
+    }
+}
+
+#[test]
+fn a_check_warns_of_a_pattern_without_a_match_only_on_a_terminal() {
+    let server = Server::start();
+    Run::on(&server, ["-k", "shop-a", "true"]).finish().expect_status(0);
+    status(&server, &["--failed", "--overdue", "shpo-*"]).expect_status(0);
+    let line = "redlock-run status --failed --overdue 'shpo-*' 'shop-*'; echo code $?";
+    let shell = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
+    let shown = Pty::spawn(shell.into_command()).read_until("code 0");
+    assert!(shown.contains("no lock matches 'shpo-*'") && !shown.contains("shop-"), "{shown}");
 }
