@@ -2,6 +2,7 @@
 //! complete.
 
 mod crontabs;
+mod deployments;
 mod messages;
 mod moving;
 mod procedures;

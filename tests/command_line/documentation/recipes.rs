@@ -1,13 +1,15 @@
 //! Follows each recipe that decides whether a job runs, with a second host or a second call.
 
-use nix::sys::signal::Signal::SIGTERM;
+use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
+use nix::sys::signal::killpg;
+use nix::unistd::Pid;
 
 use super::{Reader, blocks, page, section};
 use crate::support::wait::SOON;
 use crate::support::{Running, tools, wait_until};
 
 /// Logs its start, and runs until the file `ends` exists.
-const WORKS: &str = "echo start >>starts; until [ -e ends ]; do sleep 0.1; done";
+pub(super) const WORKS: &str = "echo start >>starts; until [ -e ends ]; do sleep 0.1; done";
 
 /// The code below `heading`, without the times of a crontab line.
 fn recipe(heading: &str) -> String {
@@ -16,23 +18,23 @@ fn recipe(heading: &str) -> String {
     code[start..].to_owned()
 }
 
-fn starts(reader: &Reader) -> usize {
+pub(super) fn starts(reader: &Reader) -> usize {
     if reader.dir.has("starts") { reader.dir.read("starts").lines().count() } else { 0 }
 }
 
 /// Starts `line`, and returns when one more job is working.
-fn working(reader: &Reader, line: &str) -> Running {
+pub(super) fn working(reader: &Reader, line: &str) -> Running {
     let before = starts(reader);
     let run = reader.shell(line).spawn();
     wait_until("the job has started", SOON, || starts(reader) > before);
     run
 }
 
-fn wait_for_a_waiter(reader: &Reader, key: &str) {
+pub(super) fn wait_for_a_waiter(reader: &Reader, key: &str) {
     wait_until("a run waits", SOON, || reader.server.redis.exists(&format!("{key}:intent")));
 }
 
-fn let_finish(reader: &Reader, runs: impl IntoIterator<Item = Running>) {
+pub(super) fn let_finish(reader: &Reader, runs: impl IntoIterator<Item = Running>) {
     reader.dir.script("ends", "");
     for mut run in runs {
         run.finish().any_output().expect_status(0);
@@ -76,6 +78,34 @@ fn a_burst_of_triggers_causes_one_further_run() {
     assert_eq!(starts(&reader), 2);
     reader.run(&lines).any_output().expect_status(0);
     assert_eq!(starts(&reader), 3);
+}
+
+#[test]
+fn a_trigger_fails_if_its_job_fails_or_redis_is_down() {
+    let (mut reader, lines) = (Reader::new(), recipe("Collapse a burst of triggers"));
+    reader.put("reindex", "echo start >>starts; exit 3");
+    for _ in 0..2 {
+        reader.run(&lines).expect_status(3);
+    }
+    reader.server.kill();
+    reader.run(&lines).stderr_contains("cannot reach Redis").expect_status(1);
+    assert_eq!(starts(&reader), 2);
+}
+
+#[test]
+fn a_killed_waiter_drops_triggers_for_only_one_lease() {
+    let (reader, lines) = (Reader::new(), recipe("Collapse a burst of triggers"));
+    reader.put("reindex", WORKS);
+    let first = working(&reader, &lines);
+    let mut waiter =
+        reader.shell(&lines).env("REDLOCK_RUN_TTL", "2s").in_own_process_group().spawn();
+    wait_for_a_waiter(&reader, "index");
+    killpg(Pid::from_raw(waiter.pid()), SIGKILL).expect("the waiter's processes");
+    wait_until("the waiter's place is free", SOON, || {
+        waiter.status().is_some() && !reader.server.redis.exists("index-next")
+    });
+    let_finish(&reader, [first, reader.shell(&lines).spawn()]);
+    assert_eq!(starts(&reader), 2);
 }
 
 #[test]

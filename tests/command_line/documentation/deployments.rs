@@ -1,0 +1,120 @@
+//! Follows the recipes for deployments beside other pipelines, through failures and outages.
+
+use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
+
+use super::recipes::{WORKS, let_finish, starts, wait_for_a_waiter, working};
+use super::{Reader, blocks, section};
+use crate::support::wait::SOON;
+use crate::support::wait_until;
+
+/// The lock of a job that has run on every reader's server.
+const JOB: &str = "prod-web";
+
+fn keep_jobs_out() -> String {
+    blocks(&section("docs/guide/deployments.md", "Keep cron jobs out of a deployment")).remove(0).1
+}
+
+fn only_the_newest() -> String {
+    let heading = "Deploy only the newest waiting commit";
+    blocks(&section("docs/reference/commands.md", heading)).remove(0).1
+}
+
+/// Shortens the waits of `recipe`, for a test that must see their end.
+fn impatient(recipe: &str) -> String {
+    recipe.replace("--wait 10m", "--wait 500ms")
+}
+
+#[test]
+fn two_deployments_take_turns_and_only_they_can_run_a_job_meanwhile() {
+    let reader = Reader::new();
+    reader.server.redis.send(&["SET", "prod-cart", "data"]);
+    reader.put("deploy.sh", &format!("redlock-run -n -k {JOB} true || exit; {WORKS}"));
+    let job = format!("redlock-run -qn -k {JOB} true");
+    let first = working(&reader, &keep_jobs_out());
+    reader.run(&job).expect_status(75);
+    let second = reader.shell(&keep_jobs_out()).spawn();
+    wait_for_a_waiter(&reader, JOB);
+    assert_eq!(starts(&reader), 1);
+    let_finish(&reader, [first, second]);
+    assert_eq!(starts(&reader), 2);
+    reader.run(&job).expect_status(0);
+    assert_eq!(reader.server.redis.get("prod-cart").as_deref(), Some("data"));
+}
+
+#[test]
+fn a_failed_deployment_fails_its_step_and_blocks_nothing() {
+    for recipe in [keep_jobs_out(), only_the_newest()] {
+        let reader = Reader::new();
+        reader.put("step", &recipe);
+        reader.put("deploy.sh", "exit 3");
+        for shell in ["sh", "sh -eu", "bash", "bash -eu"] {
+            reader.run(&format!("{shell} step")).any_output().expect_status(3);
+            assert!(!reader.server.redis.exists(JOB) && !reader.server.redis.exists("deploy"));
+        }
+    }
+}
+
+#[test]
+fn a_deployment_fails_while_redis_is_down() {
+    let mut reader = Reader::new();
+    reader.server.kill();
+    for recipe in [keep_jobs_out(), only_the_newest()] {
+        reader.run(&impatient(&recipe)).stderr_contains("cannot reach Redis").expect_status(69);
+    }
+    assert!(reader.calls().is_empty());
+}
+
+#[test]
+fn a_deployment_leaves_a_colleagues_pause_alone() {
+    let reader = Reader::new();
+    reader.run("redlock-run pause --for 2d --note audit prod-x").any_output().expect_status(0);
+    let pause = reader.server.redis.get("prod-x");
+    reader.run(&impatient(&keep_jobs_out())).stderr_contains("(audit)").expect_status(75);
+    assert_eq!(reader.server.redis.get("prod-x"), pause);
+    assert!(reader.calls().is_empty() && !reader.server.redis.exists(JOB));
+}
+
+#[test]
+fn a_deployment_fails_before_any_job_has_run() {
+    let reader = Reader::new();
+    reader.server.redis.send(&["FLUSHALL"]);
+    reader.run(&keep_jobs_out()).stderr_contains("no lock matches").expect_status(64);
+    assert!(reader.calls().is_empty());
+}
+
+/// Only the shells get the signal: one while it deploys, and one while it waits.
+#[test]
+fn a_cancelled_deployment_gives_the_locks_back() {
+    for line in ["exec sh step", "exec bash step"] {
+        for signal in [SIGHUP, SIGINT, SIGTERM] {
+            let reader = Reader::new();
+            reader.put("step", &keep_jobs_out());
+            reader.put("deploy.sh", WORKS);
+            let steps = [working(&reader, line), reader.shell(line).spawn()];
+            wait_for_a_waiter(&reader, JOB);
+            for step in &steps {
+                step.signal(signal);
+            }
+            reader.dir.script("ends", "");
+            for mut step in steps {
+                step.finish().stderr_contains("released 1 lock").expect_status(143);
+            }
+            assert!(starts(&reader) == 1 && !reader.server.redis.exists(JOB), "{line}, {signal}");
+        }
+    }
+}
+
+#[test]
+fn of_five_commits_only_the_first_and_the_newest_are_deployed() {
+    let reader = Reader::new();
+    reader.put("bin/git", "echo $COMMIT");
+    reader.put("deploy.sh", &format!("echo $COMMIT >>deployed; {WORKS}"));
+    let pipeline = |commit| format!("export COMMIT={commit}\n{}", only_the_newest());
+    let mut pipelines = vec![working(&reader, &pipeline(1))];
+    for commit in 2..=5 {
+        pipelines.push(reader.shell(&pipeline(commit)).spawn());
+        wait_until("the pipeline waits", SOON, || reader.server.waiters() == commit - 1);
+    }
+    let_finish(&reader, pipelines);
+    assert_eq!(reader.dir.read("deployed").lines().collect::<Vec<_>>(), ["1", "5"]);
+}
