@@ -1,6 +1,5 @@
 //! Repeats the user's options in a hint, without the values that may be secret.
 
-use crate::client::Address;
 use crate::escape::shell_word;
 use crate::secrets::{user_without_password, without_password};
 use std::ffi::OsString;
@@ -52,7 +51,14 @@ fn replacement(option: &str, value: &str) -> Option<String> {
 /// may be a login, as in curl's `-u USER:PASSWORD`.
 fn can_show_address(text: &str) -> bool {
     without_password(text.as_bytes()) != text.as_bytes()
-        || text.split([',', ' ']).filter(|one| !one.is_empty()).all(|one| {
-            Address::parse(one).is_ok_and(|address| address.credentials.password.is_none())
-        })
+        || text.split([',', ' ']).all(is_address_without_login)
+}
+
+/// Whether `text` has no `@`, and only a port follows the colon after its host.
+fn is_address_without_login(text: &str) -> bool {
+    let address = text.split_once("://").map_or(text, |(_, address)| address);
+    let server = address.split(['/', '?']).next().unwrap_or(address);
+    let after_ipv6 = server.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+    let port = after_ipv6.map_or(server, |(_, rest)| rest).split_once(':');
+    !text.contains('@') && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok())
 }

@@ -197,7 +197,8 @@ fn a_password_on_the_line_of_another_setting_is_not_shown() {
 #[test]
 fn a_hint_that_repeats_the_options_hides_their_secrets() {
     let server = Server::start();
-    let harmless = "--user bob -nu a:1,b:2 --password-file /dev/null --note menu";
+    let harmless =
+        "--user bob -nu a:1,b:2 -u 'redis://[::1]:1/2' --password-file /dev/null --note menu";
     for (options, shown) in [
         ("--user bob:S3cret", "--user 'bob:…'"),
         ("--user=bob:S3cret -n", "'--user=bob:…' -n"),
