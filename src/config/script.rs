@@ -29,7 +29,7 @@ struct Interpreter {
 }
 
 /// What a word means that follows the interpreter's name.
-enum Word {
+enum WordMeaning {
     Flag,
     OptionWithValue,
     /// The next word is shell code, or the name of a module or file.
@@ -60,28 +60,28 @@ impl Interpreter {
         Some(Self { is_shell, options_with_value, code_letters, value_letters })
     }
 
-    fn classify(&self, word: &str) -> Word {
+    fn classify(&self, word: &str) -> WordMeaning {
         let name = word.split('=').next().unwrap_or(word).to_lowercase();
         match word {
-            _ if self.options_with_value.contains(&word) => Word::OptionWithValue,
-            _ if AMBIGUOUS_OPTIONS.contains(&word) => Word::NoScript,
-            _ if LONG_OPTIONS_WITH_CODE.contains(&name.as_str()) => Word::NoScript,
-            "-" | "-c" | "-e" if !self.is_shell => Word::NoScript,
-            _ if word.starts_with("--") => Word::Flag,
+            _ if self.options_with_value.contains(&word) => WordMeaning::OptionWithValue,
+            _ if AMBIGUOUS_OPTIONS.contains(&word) => WordMeaning::NoScript,
+            _ if LONG_OPTIONS_WITH_CODE.contains(&name.as_str()) => WordMeaning::NoScript,
+            "-" | "-c" | "-e" if !self.is_shell => WordMeaning::NoScript,
+            _ if word.starts_with("--") => WordMeaning::Flag,
             _ if word.starts_with('-') => self.classify_short_options(word),
-            _ => Word::Script,
+            _ => WordMeaning::Script,
         }
     }
 
-    fn classify_short_options(&self, word: &str) -> Word {
+    fn classify_short_options(&self, word: &str) -> WordMeaning {
         let options =
             word.split(|letter| self.value_letters.contains(letter)).next().unwrap_or(word);
         match options.find(|letter| self.code_letters.contains(letter)).map(|at| &word[at..]) {
-            None => Word::Flag,
-            Some("c") if self.is_shell => Word::OptionWithScript,
+            None => WordMeaning::Flag,
+            Some("c") if self.is_shell => WordMeaning::OptionWithScript,
             // These are `python -m MODULE` and `php -f FILE`.
-            Some("m" | "f") => Word::OptionWithScript,
-            Some(_) => Word::NoScript,
+            Some("m" | "f") => WordMeaning::OptionWithScript,
+            Some(_) => WordMeaning::NoScript,
         }
     }
 }
@@ -96,16 +96,16 @@ pub(super) fn interpreted_script<'a>(command: &'a [OsString], program: &str) -> 
     loop {
         let word = words.next()?;
         match interpreter.classify(&word.to_string_lossy()) {
-            Word::Flag => {}
-            Word::OptionWithValue => {
+            WordMeaning::Flag => {}
+            WordMeaning::OptionWithValue => {
                 words.next();
             }
-            Word::OptionWithScript if interpreter.is_shell => {
+            WordMeaning::OptionWithScript if interpreter.is_shell => {
                 return first_command_word(words.next()?);
             }
-            Word::OptionWithScript => return words.next().map(OsString::as_os_str),
-            Word::NoScript => return None,
-            Word::Script => return Some(word),
+            WordMeaning::OptionWithScript => return words.next().map(OsString::as_os_str),
+            WordMeaning::NoScript => return None,
+            WordMeaning::Script => return Some(word),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::subcommands::lookup::search::list_locks;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-pub(super) enum Argument {
+pub(super) enum LockArgument {
     /// The name of a lock or of a slot.
     Name(Key),
     Pattern(Vec<u8>),
@@ -27,31 +27,31 @@ pub(super) enum Argument {
 
 /// Classifies `words`. Without any, `status` shows all locks. `is_check` says that the arguments
 /// are those of a monitoring check.
-pub(super) fn classify(words: &[OsString], is_check: bool) -> Result<Vec<Argument>, UserError> {
+pub(super) fn classify(words: &[OsString], is_check: bool) -> Result<Vec<LockArgument>, UserError> {
     if words.is_empty() {
-        return Ok(vec![Argument::Pattern(b"*".to_vec())]);
+        return Ok(vec![LockArgument::Pattern(b"*".to_vec())]);
     }
     if !words.iter().any(|word| contains_any(word, b"*?")) {
         return words
             .iter()
-            .map(|word| config::parse_key_allowing_slot(word).map(Argument::Name))
+            .map(|word| config::parse_key_allowing_slot(word).map(LockArgument::Name))
             .collect();
     }
     if let [word] = words
         && !contains_any(word, b"*")
         && let Ok(key) = Key::new(word.as_bytes().to_vec())
     {
-        return Ok(vec![Argument::Undecided(key)]);
+        return Ok(vec![LockArgument::Undecided(key)]);
     }
     words.iter().map(|word| classify_among_patterns(word, is_check)).collect()
 }
 
-fn classify_among_patterns(word: &OsStr, is_check: bool) -> Result<Argument, UserError> {
-    let pattern = Argument::Pattern(word.as_bytes().to_vec());
+fn classify_among_patterns(word: &OsStr, is_check: bool) -> Result<LockArgument, UserError> {
+    let pattern = LockArgument::Pattern(word.as_bytes().to_vec());
     match config::parse_key_allowing_slot(word) {
         _ if contains_any(word, b"*?") => Ok(pattern),
-        Ok(key) if !contains_any(word, b"[") => Ok(Argument::Name(key)),
-        Ok(key) if key.slot_number().is_none() => Ok(Argument::PatternAndName(key)),
+        Ok(key) if !contains_any(word, b"[") => Ok(LockArgument::Name(key)),
+        Ok(key) if key.slot_number().is_none() => Ok(LockArgument::PatternAndName(key)),
         // As a pattern, an invalid name would match nothing, and the check would wrongly pass.
         Err(error) if is_check && !contains_any(word, b"[\\") => Err(error),
         _ => Ok(pattern),
@@ -62,7 +62,7 @@ fn contains_any(word: &OsStr, bytes: &[u8]) -> bool {
     word.as_bytes().iter().any(|byte| bytes.contains(byte))
 }
 
-impl Argument {
+impl LockArgument {
     /// Turns an undecided argument into a name or a pattern. If the search fails, the argument
     /// becomes a pattern, whose own search reports the failure.
     pub(super) fn decide(&mut self, nodes: &mut Nodes) {
