@@ -92,3 +92,46 @@ fn the_hints_end_an_outage_by_a_dissenter_that_cannot_be_outvoted() {
     findings.check(!findings.stdout_text().contains("sentinels"), "no finding about Sentinels");
     job.assert_survives(&watched.servers[0]);
 }
+
+/// The others remember that address and introduce themselves, so the new Sentinel has peers.
+#[test]
+fn a_sentinel_that_returns_at_its_old_address_beside_an_empty_master_is_outvoted() {
+    let mut watched = SentinelGroup::start(1, None, None);
+    let (all, empty) = (watched.urls(), Server::start_on_port(&[]));
+    let returned = watched.reuse_last_address_for(&empty);
+    wait_until("it has met the others", SOON, || returned.knows(0, 3));
+    for urls in [all, watched.urls_of(0..1)] {
+        let call = |args: &[&str]| at(&urls, args);
+        assert_grants_locks(&call);
+        HealthyJob::start(&call, &watched.servers[0], &[]).assert_survives(&watched.servers[0]);
+    }
+}
+
+#[test]
+fn an_unnamed_sentinel_of_another_deployment_at_a_reused_address_stops_no_lock() {
+    let mut watched = SentinelGroup::start(1, None, None);
+    let mut other = SentinelGroup::start(1, None, None);
+    other.sentinels.clear();
+    let foreign = watched.reuse_last_address_for(&other.servers[0]);
+    wait_until("it has met our Sentinels", SOON, || foreign.knows(1, 3));
+    let call = |args: &[&str]| at(&watched.urls(), args);
+    assert_grants_locks(&call);
+    HealthyJob::start(&call, &watched.servers[0], &[]).assert_survives(&watched.servers[0]);
+}
+
+/// The epochs of two groups without a common server say nothing about which one is right.
+#[test]
+fn new_sentinels_do_not_outvote_the_real_one_by_a_failover_of_their_own() {
+    let (real, new) = (SentinelGroup::start(1, None, None), SentinelGroup::start(2, None, None));
+    let call = |args: &[&str]| at(&real.urls(), args);
+    let job = HealthyJob::start(&call, &real.servers[0], &[]);
+    new.fail_over();
+    assert_grants_locks(&|args| at(&new.urls(), args));
+    let mixed = format!("{} {}", real.urls_of(0..1), new.urls());
+    let fact = dissent(&real.sentinels[0], &real.servers[0]);
+    assert_refused(
+        || at(&mixed, &["-n", "-k", KEY, "true"]).finish(),
+        |outcome| outcome.stderr_contains(&fact),
+    );
+    job.assert_survives(&real.servers[0]);
+}

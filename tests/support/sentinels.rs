@@ -201,10 +201,19 @@ impl SentinelGroup {
 
     /// Starts a Sentinel that is not part of the group, and monitors `server` under the same name.
     pub(crate) fn start_sentinel_of(&self, server: &Server) -> Sentinel {
+        self.start_sentinel_at(free_port(), server)
+    }
+
+    /// Removes the last Sentinel, and starts one at its address that monitors `server`.
+    pub(crate) fn reuse_last_address_for(&mut self, server: &Server) -> Sentinel {
+        let port = self.sentinels.pop().expect("a Sentinel").port;
+        self.start_sentinel_at(port, server)
+    }
+
+    fn start_sentinel_at(&self, port: u16, server: &Server) -> Sentinel {
         let settings =
             format!("bind 127.0.0.1\nsentinel monitor {MASTER} 127.0.0.1 {} 2\n", server.port());
-        let sentinel =
-            Sentinel::start(self.dir.path(), ("127.0.0.1", free_port()), &settings, None);
+        let sentinel = Sentinel::start(self.dir.path(), ("127.0.0.1", port), &settings, None);
         wait_until("the Sentinel answers", SOON, || sentinel.master_port().is_some());
         sentinel
     }

@@ -19,7 +19,7 @@ pub(in crate::client) enum LinkAddress {
 /// One replica as its master lists it in the reply to `INFO replication`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::client) struct ConnectedReplica {
-    address: Endpoint,
+    pub(super) address: Endpoint,
     /// The replication offset that the replica has acknowledged. It is `None` during a full sync.
     pub(super) offset: Option<u64>,
 }
@@ -55,25 +55,21 @@ impl ConnectedReplica {
     /// Whether the master lists this link at `address`. IP addresses are compared by their value,
     /// because Sentinel shortens `fd00:0:0:0:0:0:0:5` and the master does not.
     pub(super) fn is_at(&self, address: &Endpoint) -> bool {
-        self.hosts_at_same_port(address).is_some_and(|(own, other)| {
-            own.eq_ignore_ascii_case(other)
-                || ip_address(own).is_some() && ip_address(own) == ip_address(other)
-        })
+        let (Endpoint::Tcp(own, own_port), Endpoint::Tcp(host, port)) = (&self.address, address)
+        else {
+            return false;
+        };
+        let is_same_ip = ip_address(own).is_some() && ip_address(own) == ip_address(host);
+        own_port == port && (is_same_ip || own.eq_ignore_ascii_case(host))
     }
 
     /// Whether one of the two addresses has a host name that may stand for the other's IP address.
+    /// The ports may differ, because Sentinel keeps the monitored address of a former master if it
+    /// cannot resolve the name that this server announces.
     pub(super) fn may_resolve_to(&self, address: &Endpoint) -> bool {
-        self.hosts_at_same_port(address)
-            .is_some_and(|(own, other)| ip_address(own).is_some() != ip_address(other).is_some())
-    }
-
-    fn hosts_at_same_port<'a>(&'a self, address: &'a Endpoint) -> Option<(&'a str, &'a str)> {
-        match (&self.address, address) {
-            (Endpoint::Tcp(own, own_port), Endpoint::Tcp(other, port)) if own_port == port => {
-                Some((own, other))
-            }
-            _ => None,
-        }
+        let has_ip =
+            |it: &Endpoint| matches!(it, Endpoint::Tcp(host, _) if ip_address(host).is_some());
+        has_ip(&self.address) != has_ip(address)
     }
 }
 

@@ -231,7 +231,14 @@ impl Replicas {
             }
             _ => {}
         }
-        ConfirmationStatus::Missing(self.unconfirmed_fault(&missing, offsets.is_some()))
+        let mut fault = self.unconfirmed_fault(&missing, offsets.is_some());
+        if let Some(link) =
+            unknown.iter().find(|link| !unlisted.iter().any(|it| it.could_have(link)))
+            && missing.iter().any(|replica| unlisted.contains(replica))
+        {
+            fault.hint.get_or_insert_with(|| unknown_link_hint(link));
+        }
+        ConfirmationStatus::Missing(fault)
     }
 
     fn knows_address_of(&self, link: &ConnectedReplica) -> bool {
@@ -271,6 +278,14 @@ impl Replicas {
             ..Fault::new(FaultKind::CannotServe, text)
         }
     }
+}
+
+fn unknown_link_hint(link: &ConnectedReplica) -> String {
+    format!(
+        "the master has an unlisted replica at {}; if that is the same server and this lasts, \
+         set its replica-announce-ip and replica-announce-port to the address above, and restart it",
+        link.address
+    )
 }
 
 #[cfg(test)]

@@ -132,7 +132,7 @@ fn with_sentinel_a_link_stands_for_another_address_only_between_a_name_and_an_ip
         ("10.0.0.1", "::ffff:10.0.0.1", true),
         ("10.0.0.1 10.0.0.2", "one two", true),
         ("one two", "10.0.0.1 10.0.0.2", true),
-        ("10.0.0.1", "new/7000", false),
+        ("10.0.0.1", "one/7000", true),
         ("10.0.0.1/7000,10.0.0.5", "one", true),
         // A link stands for one replica only.
         ("one 10.0.0.2", "one 10.0.0.9", false),

@@ -127,7 +127,7 @@ impl<'a> Survey<'a> {
             match role {
                 // Each renewal asks again while a replica is exempt.
                 Some(PeerRole::Voters) => {
-                    peers.client.nodes.close_pending_connections(&peers.round)
+                    peers.client.nodes.close_pending_connections(&peers.round);
                 }
                 Some(PeerRole::Witnesses) | None => peers.client.nodes.close_connections(),
             }

@@ -21,7 +21,7 @@ pub(super) fn check_sentinels(
             check_lease_against_failover(default_ttl, master, found.down_after, report);
         }
         Some(Err(fault)) => {
-            report.add_finding(FindingSeverity::CannotTell, "sentinels", fault.text, "")
+            report.add_finding(FindingSeverity::CannotTell, "sentinels", fault.text, "");
         }
         None => {}
     }

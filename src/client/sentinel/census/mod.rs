@@ -98,8 +98,14 @@ impl<'a> AgreeingViews<'a> {
         self.dissenters().filter(|dissenter| !self.outvotes(dissenter))
     }
 
-    /// Whether a majority of all Sentinels [overrules](SentinelView::overrules) `dissenter`.
+    /// Whether a majority of all Sentinels [overrules](SentinelView::overrules) `dissenter`. Against a
+    /// witness from another deployment, the named Sentinels suffice.
     pub(super) fn outvotes(&self, dissenter: &SentinelView) -> bool {
+        let is_witness = self.peer_role == PeerRole::Witnesses
+            && !self.named_dissenters.iter().any(|named| std::ptr::eq(*named, dissenter));
+        if is_witness && self.views.iter().all(|view| view.takes_for_foreign(dissenter)) {
+            return true;
+        }
         Quorum::of(self.sentinel_count())
             .is_reached_by(self.count_views(|view| view.overrules(dissenter)))
     }

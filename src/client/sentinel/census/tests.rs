@@ -91,36 +91,53 @@ fn a_live_replica_must_confirm_if_one_sentinel_names_it_as_the_master() {
 }
 
 #[test]
-fn a_dissenter_is_outvoted_only_by_a_majority_of_all_with_a_newer_configuration() {
-    // The epoch and the number of Sentinels: of the two that agree, and then of the dissenter.
-    for ((epoch, count), (its_epoch, its_count), is_outvoted) in [
-        ((Some(2), 3), (Some(1), 3), true),
-        ((Some(2), 3), (Some(1), 1), true),
-        ((Some(2), 3), (Some(2), 1), true),
-        ((Some(2), 3), (Some(2), 2), false),
-        ((Some(0), 2), (Some(0), 3), false),
-        ((Some(2), 3), (Some(3), 3), false),
-        ((Some(2), 3), (Some(3), 1), false),
-        ((Some(2), 3), (None, 1), false),
-        ((None, 3), (Some(0), 1), false),
-        ((None, 3), (None, 1), false),
-        // Two of four are no majority.
-        ((Some(2), 4), (Some(1), 1), false),
+fn a_dissenter_is_outvoted_only_if_it_cannot_be_the_one_that_is_right() {
+    // A view is its epoch, its number of Sentinels, and its replicas. Two Sentinels have the first
+    // view. The results are those with all three Sentinels named, and with one of the two.
+    for (of_most, of_dissenter, is_outvoted) in [
+        // A lower epoch.
+        ("2 3 aa+", "1 3 MM+", [true, true]),
+        ("2 3 aa+", "1 1 ", [true, true]),
+        ("2 3 aa+", "1 3 ", [true, true]),
+        ("2 3 aa+", "1 3 yy+", [false, true]),
+        ("2 4 aa+", "1 3 MM+", [false, false]),
+        // An equal epoch.
+        ("2 3 aa+", "2 1 MM+", [true, true]),
+        ("2 3 ", "2 1 ", [true, true]),
+        ("2 3 aa+", "2 3 ", [true, true]),
+        ("2 3 aa+", "2 3 MM+", [false, false]),
+        ("2 3 aa+", "2 3 yy+", [false, true]),
+        ("2 4 aa+", "2 1 ", [false, true]),
+        // The two are new.
+        ("0 2 ", "0 3 yy+", [false, false]),
+        ("0 3 ", "0 3 ", [false, false]),
+        ("0 3 aa+", "0 3 MM- aa-", [false, false]),
+        // A higher or unknown epoch.
+        ("2 3 aa+", "3 3 MM+", [false, false]),
+        ("2 3 aa+", "3 1 ", [false, false]),
+        ("2 3 aa+", "? 1 ", [false, false]),
+        ("? 3 aa+", "0 1 ", [false, false]),
+        ("? 3 aa+", "? 1 ", [false, false]),
     ] {
-        let most = SentinelView { epoch, ..view(count, "aa+") };
-        let master = view(1, "xx+").replicas.remove(0);
-        let dissenter = SentinelView { master, epoch: its_epoch, ..view(its_count, "") };
+        let parse = |text: &str| SentinelView {
+            epoch: text[..1].parse().ok(),
+            ..view(text[2..3].parse().unwrap(), &text[4..])
+        };
+        let most = parse(of_most);
+        let dissenter =
+            SentinelView { master: view(1, "xx+").replicas.remove(0), ..parse(of_dissenter) };
         let all_named =
             AgreeingViews::new(3, &[&dissenter, &most, &most]).unwrap().with_peers(vec![]);
         let one_named =
             AgreeingViews::new(1, &[&most]).unwrap().with_peers(vec![&dissenter, &most, &most]);
-        for census in [all_named, one_named] {
-            assert_eq!(
-                census.replicas().required_confirmations(),
-                if is_outvoted { 1 } else { 2 },
-                "{epoch:?} of {count} against {its_epoch:?} of {its_count}"
-            );
-        }
+        let adds_nothing = |census: AgreeingViews| {
+            census.replicas().required_confirmations() == most.replicas.len()
+        };
+        assert_eq!(
+            [all_named, one_named].map(adds_nothing),
+            is_outvoted,
+            "{of_most} against {of_dissenter}"
+        );
     }
 }
 
@@ -128,7 +145,7 @@ fn a_dissenter_is_outvoted_only_by_a_majority_of_all_with_a_newer_configuration(
 fn without_a_doubt_the_peers_add_only_the_servers_that_they_reach() {
     for (named, (count, peer), expected) in [
         ("aa+", (3, "aa+ bb+"), "[Candidate, Candidate]"),
-        ("aa+", (3, "aa+ bb0"), "[Candidate, Barred]"),
+        ("aa+", (3, "aa+ bb0"), "[Barred, Candidate]"),
         ("aa+", (6, "aa+ bb-"), "[Candidate]"),
         ("aa+", (3, "aa-"), "[Candidate]"),
         ("aa+", (3, "aa0"), "[Candidate]"),
