@@ -19,6 +19,7 @@ use redlock_run::escape::shell_word;
 
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
+use crate::support::sentinels::SentinelGroup;
 use crate::support::{JobDir, Outcome, Run, Server, tools};
 
 const HOME: &str = env!("CARGO_MANIFEST_DIR");
@@ -301,8 +302,13 @@ fn check_crontab_entry(reader: &Reader, entry: &str) {
 }
 
 fn check_settings_block(reader: &Reader, lines: &str) {
-    let settings =
+    let mut settings =
         lines.replace("redis.example.com:6379", &format!("127.0.0.1:{}", reader.server.port()));
+    let watched = lines.contains("SENTINEL=").then(|| SentinelGroup::start(0, None, None));
+    for (pod, sentinel) in watched.iter().flat_map(|it| &it.sentinels).enumerate() {
+        settings =
+            settings.replace(&format!("redis-node-{pod}.redis-headless"), &sentinel.address());
+    }
     reader.dir.script("settings", &settings);
     let run = Run::without_url(["--key", "job", "echo", "ran"]);
     let run = run.env("REDLOCK_RUN_CONFIG", reader.dir.path().join("settings"));
