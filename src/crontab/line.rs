@@ -1,5 +1,6 @@
 //! Splits a crontab into lines, and a line into its columns, as cron does.
 
+use super::command::is_redlock_run;
 use crate::escape::unquoted;
 use crate::known_commands::shell_builtin;
 use crate::schedule::{CronExpression, ExpressionError};
@@ -92,7 +93,10 @@ impl<'a> JobColumns<'a> {
     pub(super) fn has_invalid_user(&self) -> bool {
         let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.@".contains(byte);
         self.user.is_some_and(|user| {
-            !user.iter().all(is_allowed) || user.starts_with(b"-") || shell_builtin(user).is_some()
+            !user.iter().all(is_allowed)
+                || user.starts_with(b"-")
+                || shell_builtin(user).is_some()
+                || is_redlock_run(user)
         })
     }
 }

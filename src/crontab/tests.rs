@@ -60,6 +60,7 @@ fn a_line_that_needs_a_decision_stays() {
         ("\u{a0}0 3 * * * a", User, Reason::Times(ExpressionError::Character('\u{a0}'))),
         ("@daily /srv/a b", System, Reason::InvalidUser),
         ("@daily cd a && b", System, Reason::InvalidUser),
+        ("@daily redlock-run status", System, Reason::InvalidUser),
         ("@daily app # a", System, Reason::NoCommand),
         ("@daily -n a", User, Reason::NoCommand),
         ("0 0 3 * * * a", User, Reason::NoCommand),

@@ -47,7 +47,7 @@ impl LineCheck<'_> {
         let columns = &self.entry.columns;
         if let Err(error @ (Character(_) | Field(_) | Fields(_) | Nickname)) = &self.times {
             Some(LineFinding::Uncheckable(Obstacle::Times(error.clone())))
-        } else if columns.has_invalid_user() || columns.user.is_some_and(is_redlock_run) {
+        } else if columns.has_invalid_user() {
             Some(LineFinding::NoUser)
         } else if matches!(self.entry.command.code, [] | [b'*', ..]) {
             Some(LineFinding::Uncheckable(Obstacle::NoCommand))

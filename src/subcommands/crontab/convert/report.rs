@@ -4,7 +4,7 @@
 use crate::config::find_executable_in;
 use crate::crontab::{
     Caveat, Conversion, ConvertedCrontab, CrontabFormat, CrontabTool, IGNORE_MARK, JobConversion,
-    MAX_CRON_COMMAND_BYTES, ReasonToLeave, WrappedJob,
+    LockEscape, MAX_CRON_COMMAND_BYTES, ReasonToLeave, WrappedJob,
 };
 use crate::schedule::ExpressionError;
 use crate::stderr::Message;
@@ -160,6 +160,7 @@ const fn tool_name(tool: CrontabTool) -> &'static str {
 }
 
 fn explain(reason: &ReasonToLeave) -> Message {
+    const CONVERT_AGAIN: &str = "then convert again";
     const USE_A_SCRIPT: &str = "move the command into a script, and convert again";
     let (why, hint): (&str, &str) = match reason {
         ReasonToLeave::Times(ExpressionError::Reboot) => return describe_reboot(),
@@ -179,12 +180,15 @@ fn explain(reason: &ReasonToLeave) -> Message {
             "the command begins with a test, and a host that fails the test would use up the tick",
             "keep a test of the host in front of redlock-run; move any other into a script with its command, and convert again",
         ),
-        ReasonToLeave::Percent => return describe_percent(),
+        ReasonToLeave::Percent => return describe_percent().hint(CONVERT_AGAIN),
         ReasonToLeave::Continuation => (
             "the line ends with a backslash, which only some cron daemons take for a continuation",
             "write the command on one line, and convert again",
         ),
-        ReasonToLeave::Escape(escape) => return describe_escape(*escape),
+        ReasonToLeave::Escape(client @ LockEscape::Client { .. }) => {
+            return describe_escape(*client);
+        }
+        ReasonToLeave::Escape(escape) => return describe_escape(*escape).hint(CONVERT_AGAIN),
         ReasonToLeave::Dispatcher => return describe_dispatcher("a lock of its own"),
         ReasonToLeave::LaravelDispatcher => return describe_dispatcher("Laravel's onOneServer()"),
         ReasonToLeave::UnknownShell => {
