@@ -53,6 +53,8 @@ pub enum Caveat {
     /// cronic exits with code 0 after a failure.
     Cronic,
     ConcernsOwnHost,
+    /// The keys of the lines that were already wrapped have another prefix.
+    NewPrefix,
     OverwrittenBy(CrontabTool),
 }
 
@@ -94,7 +96,7 @@ fn convert_job<'a>(
         JobConversion::AlreadyWrapped
     } else {
         match job::wrap(entry, time_limit, &keys.new_key(&entry.columns, &entry.command)) {
-            Ok(wrapped) => return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry))),
+            Ok(wrapped) => return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry, keys))),
             Err(reason) => JobConversion::Left(reason),
         }
     };
@@ -102,7 +104,7 @@ fn convert_job<'a>(
 }
 
 impl<'a> WrappedJob<'a> {
-    fn of(entry: &CronEntry<'a>) -> Self {
+    fn of(entry: &CronEntry<'a>, keys: &JobKeys<'_>) -> Self {
         let command = &entry.command;
         let has_unchecked_pipe =
             command.has(ShellOperator::Pipe) && command.words().all(|word| word != b"pipefail");
@@ -113,6 +115,7 @@ impl<'a> WrappedJob<'a> {
                 .all_names()
                 .any(|name| HOST_PROGRAMS.contains(&name))
                 .then_some(Caveat::ConcernsOwnHost),
+            keys.prefix_is_new().then_some(Caveat::NewPrefix),
             entry.written_by.map(Caveat::OverwrittenBy),
         ];
         Self {

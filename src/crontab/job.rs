@@ -41,8 +41,7 @@ pub(super) fn wrap(
     key: &str,
 ) -> Result<Vec<u8>, ReasonToLeave> {
     let CronEntry { columns, command, variables, .. } = entry;
-    check_columns(columns)?;
-    check_command(command, variables)?;
+    check_convertible(entry)?;
     let (times, key) = (&columns.times, shell_option("--key", key.as_bytes()));
     let limit = time_limit.map(|time| format!("--time-limit {time} ")).unwrap_or_default();
     let mut wrapped = format!("redlock-run --schedule '{times}' {limit}{key} ").into_bytes();
@@ -69,6 +68,12 @@ fn arguments_for(command: &CronCommand<'_>, shell: &[u8]) -> Result<Vec<u8>, Rea
 /// Whether all cron daemons hand `text` to the shell unchanged.
 pub(super) fn passes_every_cron(text: &str) -> bool {
     !text.contains(['%', '#', '\\'])
+}
+
+/// Fails if the job's line needs a person's decision, whatever its key and its options would be.
+pub(super) fn check_convertible(entry: &CronEntry<'_>) -> Result<(), ReasonToLeave> {
+    check_columns(&entry.columns)?;
+    check_command(&entry.command, &entry.variables)
 }
 
 fn check_columns(job: &JobColumns<'_>) -> Result<(), ReasonToLeave> {

@@ -66,6 +66,14 @@ impl<'a> JobKeys<'a> {
         self.taken.extend(values.map(|value| unquoted(value).unwrap_or(value)));
     }
 
+    /// Whether the crontab already has scheduled runs, but no key with our prefix.
+    pub(super) fn prefix_is_new(&self) -> bool {
+        let prefix = self.prefix.text.as_bytes();
+        let first_candidate = self.taken.range(prefix..).next();
+        self.taken.contains(&b"--schedule"[..])
+            && !first_candidate.is_some_and(|word| word.starts_with(prefix))
+    }
+
     /// Returns the prefix, the job's name and a hash, and a number if that key is in use. The
     /// hash has only 16 bits, so that it cannot confirm a guess at a password in the command.
     pub(super) fn new_key(&mut self, job: &JobColumns<'_>, command: &CronCommand<'_>) -> String {

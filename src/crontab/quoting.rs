@@ -65,7 +65,7 @@ pub(super) fn without_quotes(mut word: &[u8]) -> Vec<u8> {
             (None | Some(SingleQuotes), b"'") | (None | Some(DoubleQuotes), b"\"") => {}
             (None, [b'\\', byte])
             | (Some(DoubleQuotes), [b'\\', byte @ (b'"' | b'\\' | b'$' | b'`')]) => {
-                value.push(*byte)
+                value.push(*byte);
             }
             _ => value.extend(piece),
         }

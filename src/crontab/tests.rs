@@ -174,10 +174,12 @@ fn the_mark_applies_to_its_own_line_or_to_the_one_directly_below() {
 }
 
 #[test]
-fn a_job_of_its_own_host_or_of_a_tool_has_a_caveat() {
+fn a_job_that_deserves_a_second_look_has_a_caveat() {
     let by = |tool| Some(Caveat::OverwrittenBy(tool));
     for (crontab, caveat) in [
         ("@daily nice /usr/sbin/logrotate a", Some(Caveat::ConcernsOwnHost)),
+        ("@daily redlock-run --schedule @daily -k q-a a\n@daily b", Some(Caveat::NewPrefix)),
+        ("@daily redlock-run --schedule @daily -k p-a a\n@daily b", None),
         ("@daily a /etc/certbot", None),
         ("# Begin Whenever generated tasks\n@daily a\n\n@daily b", by(CrontabTool::Whenever)),
         ("# Begin Whenever\n@daily a\n# End Whenever\n@daily b", None),

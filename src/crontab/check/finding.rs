@@ -1,13 +1,14 @@
 //! What can be wrong with a line.
 
 use crate::crontab::hazards::LockEscape;
+use crate::crontab::job::ReasonToLeave;
 use crate::exit_status::UserError;
 use crate::schedule::ExpressionError;
 
 #[derive(Debug)]
 pub enum LineFinding {
-    /// The job does not use redlock-run.
-    Unwrapped,
+    /// The job does not use redlock-run. With a reason, the converter would not wrap it either.
+    Unwrapped(Option<ReasonToLeave>),
     /// The run has a plain lock. `schedule` is the `--schedule` to add, if that is certain.
     HostsTakeTurns {
         schedule: Option<String>,

@@ -6,6 +6,7 @@ use super::surroundings::{CallSite, Place, SuccessMeans, call_sites, script_with
 use crate::crontab::command::{CronCommand, is_redlock_run};
 use crate::crontab::entries::{CronEntry, DEFAULT_SHELL};
 use crate::crontab::hazards::{has_continuation, has_unescaped_percent, lock_escape};
+use crate::crontab::job::check_convertible;
 use crate::crontab::launchers::{MAX_NESTING, ShellScript, without_launchers};
 use crate::crontab::quoting::{has_open_quote, without_quotes};
 use crate::crontab::simple_command::SimpleCommand;
@@ -71,7 +72,7 @@ impl LineCheck<'_> {
             }
             self.check_calls(&script.command(), Some(place));
         } else if !command.uses_redlock_run() {
-            self.report(LineFinding::Unwrapped);
+            self.report(LineFinding::Unwrapped(check_convertible(self.entry).err()));
         } else if !self.has_hidden_subcommand() {
             self.report(LineFinding::Uncheckable(Obstacle::HiddenRun));
         }

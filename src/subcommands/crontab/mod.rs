@@ -1,9 +1,10 @@
-//! The two subcommands for a crontab. They share `input`, and in `wording` some sentences. Their
-//! rules are in [`crate::crontab`].
+//! The two subcommands for a crontab. They share `input`, and the sentences in `reasons` and
+//! `wording`. Their rules are in [`crate::crontab`].
 
 mod check;
 mod convert;
 mod input;
+mod reasons;
 mod wording;
 
 pub(super) use check::check_crontab;

@@ -1,7 +1,6 @@
 //! The sentences that both subcommands print.
 
-use crate::crontab::{IGNORE_MARK, LockEscape};
-use crate::stderr::Message;
+use crate::crontab::IGNORE_MARK;
 
 pub(super) const NO_JOB: &str = "the input contains no job";
 
@@ -10,33 +9,12 @@ pub(super) const USER_COLUMN_HINT: &str =
 
 pub(super) const NESTED_LOCK_HINT: &str = "in the wrapped lines, replace each flock FILE by redlock-run --key NAME --, with one new NAME for that file; flock's -n becomes -n -E 0";
 
-/// The hint to mark a line. It names the line above, because that form also works with a `%`.
+/// The hint to mark a line. It prefers the trailing form, because a mark on a line of its own
+/// passes to the next job when its job is deleted.
 pub(super) fn mark_hint(condition: &str) -> String {
-    format!("if {condition}, put this line above it: {IGNORE_MARK}")
+    format!("if {condition}, end the line with '{IGNORE_MARK}'; put that above a line with %")
 }
 
 pub(super) fn count_jobs(count: usize) -> String {
     format!("{count} {}", if count == 1 { "job" } else { "jobs" })
-}
-
-pub(super) fn describe_percent() -> Message {
-    Message::new("most cron daemons cut a command at a % without a backslash")
-        .hint(r"write \% (but not for BusyBox crond), or move the command into a script")
-}
-
-pub(super) fn describe_escape(escape: LockEscape) -> Message {
-    match escape {
-        LockEscape::Background => Message::new(
-            "& starts a command in the background, where it would run without the lock",
-        )
-        .hint("remove the &, quote it if it is part of a URL, or use a script that ends with wait"),
-        LockEscape::BashRedirection => Message::new(
-            "in dash, &> starts the command in the background, where it would run without the lock",
-        )
-        .hint("write >FILE 2>&1 for &>FILE, or >>FILE 2>&1 for &>>FILE"),
-        LockEscape::Client { place } => Message::new(format!(
-            "the command calls a client, whose work {place} could outlive the lock"
-        ))
-        .hint(format!("run redlock-run {place}")),
-    }
 }

@@ -1,10 +1,10 @@
 //! The output of `check-crontab`. It never repeats a job's arguments, because they may be secret.
 
-use crate::crontab::{CheckedCrontab, LineFinding, Obstacle, OutsidePart};
+use crate::crontab::{CheckedCrontab, LineFinding, Obstacle, OutsidePart, ReasonToLeave};
 use crate::stderr::Message;
+use crate::subcommands::crontab::reasons::{describe_escape, describe_percent, explain};
 use crate::subcommands::crontab::wording::{
-    NESTED_LOCK_HINT, NO_JOB, USER_COLUMN_HINT, count_jobs, describe_escape, describe_percent,
-    mark_hint,
+    NESTED_LOCK_HINT, NO_JOB, USER_COLUMN_HINT, count_jobs, mark_hint,
 };
 
 /// Returns `None` if all is well.
@@ -25,9 +25,7 @@ pub(super) fn describe_success(checked: &CheckedCrontab) -> String {
 
 fn describe(finding: &LineFinding) -> Message {
     match finding {
-        LineFinding::Unwrapped => Message::new("the job does not use redlock-run, so every host runs it")
-            .hint("wrap it with redlock-run convert-crontab --name NAME")
-            .hint(mark_hint("every host must run it")),
+LineFinding::Unwrapped(reason) => describe_unwrapped(reason.as_ref()),
         LineFinding::HostsTakeTurns { schedule } => describe_turns(schedule.as_deref()),
         LineFinding::TimesDiffer { schedule } => describe_different_times(schedule.as_deref()),
         LineFinding::ScheduleAtReboot => Message::new("cron's @reboot and --schedule differ")
@@ -57,6 +55,18 @@ fn describe(finding: &LineFinding) -> Message {
         }
         LineFinding::Uncheckable(obstacle) => describe_obstacle(obstacle),
     }
+}
+
+fn describe_unwrapped(reason: Option<&ReasonToLeave>) -> Message {
+    let message = Message::new("the job does not use redlock-run, so every host runs it");
+    let message = match reason.map(explain) {
+        None => message.hint("wrap it with redlock-run convert-crontab --name NAME, where NAME begins the other keys"),
+        Some(Message { fact, hint }) => {
+            let why = message.hint(format!("convert-crontab leaves this line, because {fact}"));
+            hint.into_iter().fold(why, Message::hint)
+        }
+    };
+    message.hint(mark_hint("every host must run it"))
 }
 
 fn describe_turns(schedule: Option<&str>) -> Message {

@@ -88,6 +88,8 @@ fn times_are_compared_by_their_meaning() {
 fn a_job_that_would_not_run_once_per_tick_is_found() {
     assert_found_and_mended(User, &[
         ("@daily a s3cret", "every host runs it", ["@", "# redlock-run: ignore\n@"]),
+        ("@reboot a", "--wait 10m", [" a", " redlock-run --wait 10m -k a -- a"]),
+        ("@daily artisan schedule:run", "onOneServer", [":run", ":run # redlock-run: ignore"]),
         ("@daily rm /var/log/redlock-run", "every host runs it", ["rm", "RUN -k a rm"]),
         ("@daily redlock-run -w 1h -k a b", "add --schedule '@daily'", ["redlock-run", "RUN"]),
         ("TZ=UTC\n@daily redlock-run -k a b", "CRON_TZ=ZONE", ["-k", "--once-per 1d -k"]),

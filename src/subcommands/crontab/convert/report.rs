@@ -4,14 +4,12 @@
 use crate::config::find_executable_in;
 use crate::crontab::{
     Caveat, Conversion, ConvertedCrontab, CrontabFormat, CrontabTool, IGNORE_MARK, JobConversion,
-    LockEscape, MAX_CRON_COMMAND_BYTES, ReasonToLeave, WrappedJob,
+    ReasonToLeave, WrappedJob,
 };
 use crate::schedule::ExpressionError;
 use crate::stderr::Message;
-use crate::subcommands::crontab::wording::{
-    NESTED_LOCK_HINT, NO_JOB, USER_COLUMN_HINT, count_jobs, describe_escape, describe_percent,
-    mark_hint,
-};
+use crate::subcommands::crontab::reasons::explain;
+use crate::subcommands::crontab::wording::{NESTED_LOCK_HINT, NO_JOB, count_jobs, mark_hint};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -75,7 +73,7 @@ fn remarks_on(job: &JobConversion<'_>) -> Vec<LineRemark> {
         JobConversion::AlreadyWrapped => vec![LineRemark::AlreadyWrapped],
         JobConversion::Ignored => Vec::new(),
         JobConversion::Left(reason) => {
-            let Message { fact, hint } = explain(reason);
+            let Message { fact, hint } = describe_left_line(reason);
             vec![LineRemark::Left { why: fact, hint }]
         }
         JobConversion::Wrapped(WrappedJob { path, bare_name, caveats }) => {
@@ -127,6 +125,17 @@ impl LineRemark {
     }
 }
 
+fn describe_left_line(reason: &ReasonToLeave) -> Message {
+    match reason {
+        ReasonToLeave::Times(ExpressionError::Reboot)
+        | ReasonToLeave::Dispatcher
+        | ReasonToLeave::LaravelDispatcher => {
+            explain(reason).hint(mark_hint("every host must run it"))
+        }
+        _ => explain(reason),
+    }
+}
+
 fn describe_caveat(caveat: Caveat) -> Message {
     let (fact, hint): (&str, &str) = match caveat {
         Caveat::UncheckedPipe => (
@@ -139,8 +148,12 @@ fn describe_caveat(caveat: Caveat) -> Message {
         Caveat::ConcernsOwnHost => (
             "the job probably concerns its own host, but will now run on only one",
             &format!(
-                "if every host must run it, end its old line with {IGNORE_MARK} and convert the old crontab again"
+                "if every host must run it, end its old line with '{IGNORE_MARK}', and convert the old crontab again"
             ),
+        ),
+        Caveat::NewPrefix => (
+            "the new key begins unlike those of the wrapped lines, so your alert's pattern may miss it",
+            "convert again with the name that the other keys have, or add a pattern to the alert",
         ),
         Caveat::OverwrittenBy(tool) => (
             &format!("{} will write the old line again, which every host runs", tool_name(tool)),
@@ -156,81 +169,6 @@ const fn tool_name(tool: CrontabTool) -> &'static str {
         CrontabTool::Ansible => "Ansible",
         CrontabTool::DjangoCrontab => "django-crontab",
         CrontabTool::Puppet => "Puppet",
-    }
-}
-
-fn explain(reason: &ReasonToLeave) -> Message {
-    const CONVERT_AGAIN: &str = "then convert again";
-    const USE_A_SCRIPT: &str = "move the command into a script, and convert again";
-    let (why, hint): (&str, &str) = match reason {
-        ReasonToLeave::Times(ExpressionError::Reboot) => return describe_reboot(),
-        ReasonToLeave::Times(error) => {
-            (&format!("--schedule refuses the times: {error}"), &hint_for_times(error))
-        }
-        ReasonToLeave::InvalidUser => ("the user column has no valid name", USER_COLUMN_HINT),
-        ReasonToLeave::NoCommand => (
-            "the command is missing, or begins with - or *",
-            "count the columns in front of the command; an option of cron, such as -n, belongs in front of redlock-run",
-        ),
-        ReasonToLeave::TimeZone => (
-            "CRON_TZ or TZ is set above, which some cron daemons ignore",
-            "comment that variable out while you convert, restore it afterwards, and name the zone by which cron really starts the job: --schedule 'CRON_TZ=ZONE 0 3 * * *'",
-        ),
-        ReasonToLeave::Test => (
-            "the command begins with a test, and a host that fails the test would use up the tick",
-            "keep a test of the host in front of redlock-run; move any other into a script with its command, and convert again",
-        ),
-        ReasonToLeave::Percent => return describe_percent().hint(CONVERT_AGAIN),
-        ReasonToLeave::Continuation => (
-            "the line ends with a backslash, which only some cron daemons take for a continuation",
-            "write the command on one line, and convert again",
-        ),
-        ReasonToLeave::Escape(client @ LockEscape::Client { .. }) => {
-            return describe_escape(*client);
-        }
-        ReasonToLeave::Escape(escape) => return describe_escape(*escape).hint(CONVERT_AGAIN),
-        ReasonToLeave::Dispatcher => return describe_dispatcher("a lock of its own"),
-        ReasonToLeave::LaravelDispatcher => return describe_dispatcher("Laravel's onOneServer()"),
-        ReasonToLeave::UnknownShell => {
-            ("the crontab's SHELL may not read quotes as sh does", USE_A_SCRIPT)
-        }
-        ReasonToLeave::TooLong => (
-            &format!(
-                "the new command would have over {MAX_CRON_COMMAND_BYTES} bytes, and Debian's cron would ignore the whole file"
-            ),
-            USE_A_SCRIPT,
-        ),
-    };
-    Message::new(why).hint(hint)
-}
-
-fn describe_reboot() -> Message {
-    Message::new("@reboot is no scheduled time, so every host still runs the command")
-        .hint("move a daemon to a service that restarts redlock-run --standby --key KEY -- COMMAND")
-        .hint("a one-time command takes turns with redlock-run --wait 10m --key KEY -- COMMAND")
-        .hint(mark_hint("the command needs no lock"))
-}
-
-fn describe_dispatcher(lock: &str) -> Message {
-    let fact =
-        "the command is a dispatcher, in which one slow task would make all hosts skip the others";
-    Message::new(fact)
-        .hint(format!(
-            "every host still runs its tasks, so give {lock} to each task that must run only once"
-        ))
-        .hint(mark_hint("the dispatcher's tasks have their locks"))
-}
-
-fn hint_for_times(error: &ExpressionError) -> String {
-    match error {
-        ExpressionError::Backwards { corrected, .. } => {
-            format!("write {corrected}, and convert again")
-        }
-        ExpressionError::Days | ExpressionError::Random(_) | ExpressionError::Interval(_) => {
-            error.hint()
-        }
-        _ => "correct the times, or put a # in front of a line that is no job, and convert again"
-            .into(),
     }
 }
 
