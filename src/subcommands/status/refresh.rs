@@ -161,7 +161,7 @@ impl<'a> StatusCommand<'a> {
         if !std::io::stderr().is_terminal() {
             return warnings;
         }
-        if matches!(self.view, ReportKind::Checks(_)) {
+        if matches!(self.view, ReportKind::Checks(_)) && !self.args.keys.is_empty() {
             warnings.extend(refresh.unmatched.warnings());
         }
         if is_capable_terminal()
