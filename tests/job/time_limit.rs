@@ -71,6 +71,15 @@ fn the_shortest_limit_is_not_missed() {
     }
 }
 
+/// The search through this `PATH` outlasts the limit, as a busy machine or a slow disk can.
+#[test]
+fn a_limit_that_is_reached_before_the_exec_sends_term() {
+    let server = Server::start();
+    let args = ["--time-limit", "1ms", "--kill-after", "1h", "-k", KEY, "sleep", "600"];
+    let path = "/-:".repeat(40_000) + "/usr/bin:/bin";
+    Run::on(&server, args).env("PATH", path).finish().stderr_contains(REACHED).expect_status(124);
+}
+
 #[test]
 fn a_limit_of_zero_or_without_a_meaning_is_refused() {
     let server = Server::start();

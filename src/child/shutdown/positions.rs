@@ -34,7 +34,9 @@ pub(super) fn positions(processes: &[Process], job: &JobLayout) -> Vec<Position>
         let &Process { pid, parent, group, session, .. } = process;
         let above = by_pid.get(&parent).copied();
         let is_orphan = parent == job.parent;
-        let is_abandoned = process.is_guard() && is_orphan || abandoned_runs.contains(&parent);
+        // Until its exec, the leader has the name of our own guard, from which it was forked.
+        let is_guard = process.is_guard() && pid != job.leader;
+        let is_abandoned = is_guard && is_orphan || abandoned_runs.contains(&parent);
         abandoned_runs.extend(is_abandoned.then_some(pid));
         let role = if pid == job.leader {
             Role::Leader
@@ -43,7 +45,7 @@ pub(super) fn positions(processes: &[Process], job: &JobLayout) -> Vec<Position>
         } else {
             Role::Daemon
         };
-        let nesting = if process.is_guard() {
+        let nesting = if is_guard {
             Nesting::Guard
         } else if nested_leaders.contains(&pid) || nested_leaders.contains(&group) {
             Nesting::LeaderGroup
