@@ -28,10 +28,15 @@ fn links(master: &Server) -> String {
     master.redis.query(&["INFO", "replication"])
 }
 
+/// Waits until `master` has `count` replicas that confirm writes. A replica that is listed as online
+/// may need another second for that.
 fn await_links(master: &Server, count: usize) {
-    wait_until("the master lists its replicas", SOON, || {
-        let links = links(master);
-        links.matches("state=online").count() == count && !links.contains(",offset=0,")
+    let mut connection = master.redis.connect().expect("a connection");
+    let mut write = redis::pipe();
+    write.set("{job}-probe", 1).ignore().cmd("WAIT").arg(count).arg(100);
+    wait_until("the replicas confirm a write", SOON, || {
+        let (confirmed,): (usize,) = write.query(&mut connection).expect("a reply");
+        confirmed == count && links(master).matches("state=online").count() == count
     });
 }
 
