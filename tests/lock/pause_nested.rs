@@ -160,7 +160,7 @@ fn a_run_that_stalls_between_two_slots_does_not_start_inside_a_pause() {
     proxy.set(Mode::HoldReplies);
     let before = server.redis.calls("zrem");
     let mut late = waiters
-        .run(&["-n", "--slots", "2", "--command-timeout", "20s"], "echo ran")
+        .run(&["-n", "--slots", "2", "--ttl", "10m", "--command-timeout", "20s"], "echo ran")
         .env("REDLOCK_RUN_URL", proxy.url())
         .spawn();
     wait_until("its first attempt was refused", SOON, || {
@@ -170,7 +170,8 @@ fn a_run_that_stalls_between_two_slots_does_not_start_inside_a_pause() {
     waiters.command(&["pause", "job"]).finish().any_output().expect_status(0);
     proxy.set(Mode::Pass);
     late.finish().stderr_contains("is paused").expect_status(75);
-    assert!(!server.redis.exists("job:slot:2"));
+    // The run does not wait for the reply to this release, which may still be in the proxy.
+    wait_until("the slot is released", SOON, || !server.redis.exists("job:slot:2"));
 }
 
 /// The job takes its slot after the pause has read the records. With many names, the pause finds it
