@@ -7,7 +7,7 @@
 //! | `surroundings` | where a line calls redlock-run, and what it does outside the lock |
 //! | `call`, `finding` | the options of a call; the results |
 //!
-//! The table tests are in `subcommands/check_crontab/`, because they need the parser of a run.
+//! The table tests are in `subcommands/crontab/check/`, because they need the parser of a run.
 
 mod call;
 mod finding;

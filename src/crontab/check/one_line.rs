@@ -73,7 +73,7 @@ impl LineCheck<'_> {
             self.check_calls(&script.command(), Some(place));
         } else if !command.uses_redlock_run() {
             self.report(LineFinding::Unwrapped(check_convertible(self.entry).err()));
-        } else if !self.has_hidden_subcommand() {
+        } else if !self.has_hidden_subcommand() || self.mentions_schedule() {
             self.report(LineFinding::Uncheckable(Obstacle::HiddenRun));
         }
     }
@@ -88,16 +88,35 @@ impl LineCheck<'_> {
         })
     }
 
+    fn mentions_schedule(&self) -> bool {
+        self.entry.command.all_names().any(is_schedule_option)
+    }
+
     /// Checks the first call in `command`. If `command` is the code of a shell, `shell` is the
     /// place of that shell in the line.
     fn check_calls(&mut self, command: &CronCommand<'_>, shell: Option<Place<'_>>) {
         let calls: Vec<_> =
             call_sites(command).map(|site| ((self.read_call)(&site.arguments), site)).collect();
-        if calls.iter().all(|(call, _)| !matches!(call, WrittenCall::Subcommand))
-            && let Some((call, site)) = calls.into_iter().next()
+        if calls.iter().any(|(call, _)| matches!(call, WrittenCall::Subcommand)) {
+            self.check_runs_beside_subcommand(calls);
+        } else if let Some((call, site)) = calls.into_iter().next()
             && let Some(run) = self.accept(call)
         {
             self.check_outermost_run(run, &site, shell);
+        }
+    }
+
+    /// An alert is meant for every host, and may have "redlock-run" as the subject of a mail. So
+    /// only the runs with `--schedule` are checked on such a line, and not what stands around them.
+    fn check_runs_beside_subcommand(&mut self, mut calls: Vec<(WrittenCall, CallSite<'_>)>) {
+        calls.retain(|(_, site)| site.arguments.iter().any(|word| is_schedule_option(word)));
+        if calls.is_empty() && self.mentions_schedule() {
+            self.report(LineFinding::Uncheckable(Obstacle::HiddenRun));
+        }
+        for (call, site) in calls {
+            if let Some(run) = self.accept(call) {
+                self.check_run(run, site.command, 0);
+            }
         }
     }
 
@@ -178,6 +197,10 @@ impl LineCheck<'_> {
             }
         }
     }
+}
+
+fn is_schedule_option(word: &[u8]) -> bool {
+    word == b"--schedule" || word.starts_with(b"--schedule=")
 }
 
 /// Returns the job of `call` as shell code, which is what the converter has seen.

@@ -25,20 +25,23 @@ pub(super) fn describe_success(checked: &CheckedCrontab) -> String {
 
 fn describe(finding: &LineFinding) -> Message {
     match finding {
-LineFinding::Unwrapped(reason) => describe_unwrapped(reason.as_ref()),
+        LineFinding::Unwrapped(reason) => describe_unwrapped(reason.as_ref()),
         LineFinding::HostsTakeTurns { schedule } => describe_turns(schedule.as_deref()),
         LineFinding::TimesDiffer { schedule } => describe_different_times(schedule.as_deref()),
         LineFinding::ScheduleAtReboot => Message::new("cron's @reboot and --schedule differ")
             .hint("leave out --schedule")
             .hint(mark_hint("the line is meant to catch up")),
         LineFinding::SameKey { as_line } => {
-            Message::new(format!("line {as_line} has the same key, so one job can use up the other's tick"))
-                .hint("give this line a --key of its own")
+            let fact =
+                format!("line {as_line} has the same key, so one job can use up the other's tick");
+            Message::new(fact).hint("give this line a --key of its own")
         }
-        LineFinding::SameFlockFile { as_line } => Message::new(format!(
-            "line {as_line} uses the same flock file, but the two jobs can overlap on different hosts"
-        ))
-        .hint(NESTED_LOCK_HINT),
+        LineFinding::SameFlockFile { as_line } => {
+            let fact = format!(
+                "line {as_line} uses the same flock file, but the two jobs can overlap on different hosts"
+            );
+            Message::new(fact).hint(NESTED_LOCK_HINT)
+        }
         LineFinding::Outside(part) => describe_outside(*part),
         LineFinding::Escape(escape) => describe_escape(*escape),
         LineFinding::Refused(error) => {
@@ -46,12 +49,12 @@ LineFinding::Unwrapped(reason) => describe_unwrapped(reason.as_ref()),
             Message::new(format!("a run would refuse the options: {fact}"))
                 .hint(hint.as_deref().unwrap_or("correct that option; see redlock-run --help"))
         }
-        LineFinding::DryRun => {
-            Message::new("the options include --dry-run, so the job never runs").hint("remove --dry-run")
-        }
+        LineFinding::DryRun => Message::new("the options include --dry-run, so the job never runs")
+            .hint("remove --dry-run"),
         LineFinding::Percent => describe_percent(),
         LineFinding::NoUser => {
-            Message::new("the user column contains the beginning of the command").hint(USER_COLUMN_HINT)
+            Message::new("the user column contains the beginning of the command")
+                .hint(USER_COLUMN_HINT)
         }
         LineFinding::Uncheckable(obstacle) => describe_obstacle(obstacle),
     }

@@ -58,6 +58,8 @@ fn a_line_that_is_right_has_no_finding() {
         "@daily RUN -k a -c 'cd /a && flock x b'\n@daily RUN -k c -c 'cd /c && flock x d'",
         "@daily redlock-run --url a status >b; c",
         "@daily a=$(redlock-run status --failed) || mail ops",
+        "@daily redlock-run status --failed || redlock-run --once-per 1h -k a mail ops",
+        "@daily redlock-run status --failed | mail -s redlock-run ops",
         "# redlock-run: ignore\n@daily a %b",
     ] {
         assert_eq!(output(crontab, User), "", "{crontab}");
@@ -94,6 +96,9 @@ fn a_job_that_would_not_run_once_per_tick_is_found() {
         ("@daily redlock-run -w 1h -k a b", "add --schedule '@daily'", ["redlock-run", "RUN"]),
         ("TZ=UTC\n@daily redlock-run -k a b", "CRON_TZ=ZONE", ["-k", "--once-per 1d -k"]),
         ("@hourly RUN -k a b s3cret", "write --schedule '@hourly'", ["RUN", "redlock-run --schedule '@hourly'"]),
+        ("@hourly RUN -k a b; redlock-run status a", "differ", ["@hourly", "@daily"]),
+        ("@hourly redlock-run check && RUN -k a b", "differ", ["@hourly", "@daily"]),
+        ("@daily RUN -k a b\n@daily redlock-run check && RUN -k a c", "same key", ["a c", "c c"]),
         ("@hourly bash -lc 'RUN -k a b'", "differ", ["@hourly", "@daily"]),
         ("@hourly redlock-run --schedule 'TZ=UTC @daily' -k a b", "both places", ["@hourly", "@daily"]),
         ("@reboot RUN -k a b", "leave out --schedule", ["RUN", "redlock-run"]),
@@ -147,6 +152,8 @@ fn a_line_that_is_refused_or_cannot_be_checked_is_found() {
         ("@daily redlock-run --schedule \"$S\" -k a b", "from a variable", ["$S", "@daily"]),
         ("@daily RUN $OPTIONS -k a b", "could contain options", ["$OPTIONS", "-q"]),
         ("@daily su -c 'RUN -k a b'", "other quotes", ["su -c 'RUN -k a b'", "RUN -k a b"]),
+        ("@daily su -c 'RUN -k a b; redlock-run status'", "other quotes", ["RUN -k a b;", ""]),
+        ("@daily redlock-run check && su -c 'RUN -k a b'", "other quotes", ["su -c 'RUN -k a b'", "RUN -k a b"]),
         ("@daily RUN -k a -c 'it's'", "within quotes", ["t's", r"t\'\''s"]),
         (r"@daily RUN -k a b \", "backslash", [r"\", "c"]),
         ("0 0 * * RUN -k a b", "cron's times", ["* *", "* * *"]),
