@@ -61,7 +61,7 @@ fn a_replica_that_no_sentinel_lists_confirms_for_no_other() {
     call(&["acquire", "-n", "--ttl", "1h", OTHER_KEY])
         .finish()
         .stderr_contains(&format!("replica 127.0.0.1:{}, which may", old.port()))
-        .stderr_contains(&format!("unlisted replica at 127.0.0.1:{}", watched.servers[3].port()))
+        .stderr_contains(&format!("has a replica at 127.0.0.1:{}", watched.servers[3].port()))
         .expect_status(69);
 
     old.redis.send(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);

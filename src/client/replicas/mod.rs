@@ -232,13 +232,21 @@ impl Replicas {
             _ => {}
         }
         let mut fault = self.unconfirmed_fault(&missing, offsets.is_some());
-        if let Some(link) =
-            unknown.iter().find(|link| !unlisted.iter().any(|it| it.could_have(link)))
-            && missing.iter().any(|replica| unlisted.contains(replica))
-        {
-            fault.hint.get_or_insert_with(|| unknown_link_hint(link));
+        // A Sentinel soon lists an announced address that it cannot reach as a replica that is down.
+        let stray_link = unknown
+            .iter()
+            .find(|link| !unlisted.iter().any(|it| it.could_have(link)))
+            .or_else(|| known.iter().find(|link| self.lists_as_down(link)));
+        let address_without_link =
+            missing.iter().filter(|it| unlisted.contains(it)).find_map(|it| it.addresses.first());
+        if let (Some(link), Some(address)) = (stray_link, address_without_link) {
+            fault.hint.get_or_insert_with(|| stray_link_hint(link, address));
         }
         ConfirmationStatus::Missing(fault)
+    }
+
+    fn lists_as_down(&self, link: &ConnectedReplica) -> bool {
+        self.with_eligibility(PromotionEligibility::Down).any(|it| it.has_address_of(link))
     }
 
     fn knows_address_of(&self, link: &ConnectedReplica) -> bool {
@@ -280,10 +288,10 @@ impl Replicas {
     }
 }
 
-fn unknown_link_hint(link: &ConnectedReplica) -> String {
+fn stray_link_hint(link: &ConnectedReplica, expected: &Endpoint) -> String {
     format!(
-        "the master has an unlisted replica at {}; if that is the same server and this lasts, \
-         set its replica-announce-ip and replica-announce-port to the address above, and restart it",
+        "the master has a replica at {}; if that is the same server and this lasts, make it announce \
+         {expected} with replica-announce-ip and replica-announce-port, and restart it",
         link.address
     )
 }

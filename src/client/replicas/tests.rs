@@ -165,3 +165,19 @@ fn in_a_cluster_a_link_stands_for_another_address_until_that_is_disproved() {
         assert_eq!(status == ConfirmationStatus::Given, is_given, "{master}; {links}");
     }
 }
+
+#[test]
+fn a_hint_names_the_link_that_may_be_the_missing_replica_under_another_address() {
+    // Only the link from port 2 confirms. Sentinel lists an address that it cannot reach as down.
+    for (standings, has_hint) in [("c", true), ("cd", true), ("cc", false), ("cb", false)] {
+        let mut replicas = replicas(standings);
+        replicas.all.iter_mut().for_each(|it| it.link_address = LinkAddress::SameOrResolved);
+        let links = ConnectedReplica::parse_all("slave0:ip=h,port=2,state=online,offset=9,lag=0");
+        let acks = ReplicaAcks { wanted: 1, count: 1, links: Some(links) };
+        let ConfirmationStatus::Missing(fault) = replicas.confirmation_status(&acks) else {
+            panic!("{standings}: the first replica has not confirmed");
+        };
+        let names_both = fault.hint.map(|hint| hint.contains("h:2") && hint.contains("h:1"));
+        assert_eq!(names_both, has_hint.then_some(true), "{standings}");
+    }
+}
