@@ -60,6 +60,26 @@ fn two_new_sentinels_beside_an_empty_master_do_not_outvote_the_real_one() {
     job.assert_survives(&watched.servers[0]);
 }
 
+/// That is the state of a Sentinel after `SENTINEL RESET`, if the others are gone.
+#[test]
+fn new_sentinels_do_not_outvote_one_without_peers_that_has_the_only_live_replica() {
+    let mut watched = SentinelGroup::start(1, None, None);
+    watched.sentinels.clear();
+    let (master, empty) = (&watched.servers[0], Server::start_on_port(&[]));
+    let all = [master, &empty, &empty].map(|server| watched.start_sentinel_of(server));
+    wait_until("the Sentinels have met", SOON, || {
+        all[0].knows(1, 1) && all[1..].iter().all(|it| it.knows(0, 2))
+    });
+    let call = |args: &[&str]| at(&all[0].address(), args);
+    let job = HealthyJob::start(&call, master, &[]);
+    let (urls, fact) = (all.each_ref().map(Sentinel::address).join(" "), dissent(&all[0], master));
+    assert_refused(
+        || at(&urls, &["-n", "-k", KEY, "true"]).finish(),
+        |outcome| outcome.stderr_contains(&fact),
+    );
+    job.assert_survives(master);
+}
+
 /// Two Sentinels are gone for good, so the two that agree are no majority of four.
 #[test]
 fn the_hints_end_an_outage_by_a_dissenter_that_cannot_be_outvoted() {
@@ -110,13 +130,20 @@ fn a_sentinel_that_returns_at_its_old_address_beside_an_empty_master_is_outvoted
 #[test]
 fn an_unnamed_sentinel_of_another_deployment_at_a_reused_address_stops_no_lock() {
     let mut watched = SentinelGroup::start(1, None, None);
+    watched.add_sentinels(1);
     let mut other = SentinelGroup::start(1, None, None);
     other.sentinels.clear();
     let foreign = watched.reuse_last_address_for(&other.servers[0]);
-    wait_until("it has met our Sentinels", SOON, || foreign.knows(1, 3));
-    let call = |args: &[&str]| at(&watched.urls(), args);
+    wait_until("it has met our Sentinels", SOON, || foreign.knows(1, 4));
+    let urls = watched.urls();
+    let call = |args: &[&str]| at(&urls, args);
     assert_grants_locks(&call);
-    HealthyJob::start(&call, &watched.servers[0], &[]).assert_survives(&watched.servers[0]);
+    let job = HealthyJob::start(&call, &watched.servers[0], &[]);
+
+    // The only replica dies.
+    watched.servers.truncate(1);
+    assert_grants_locks(&call);
+    job.assert_survives(&watched.servers[0]);
 }
 
 /// The epochs of two groups without a common server say nothing about which one is right.

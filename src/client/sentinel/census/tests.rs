@@ -109,6 +109,7 @@ fn a_dissenter_is_outvoted_only_if_it_cannot_be_the_one_that_is_right() {
         ("2 3 aa+", "2 3 yy+", [false, true]),
         ("2 4 aa+", "2 1 ", [false, true]),
         // The two are new.
+        ("0 2 ", "0 1 yy+", [false, false]),
         ("0 2 ", "0 3 yy+", [false, false]),
         ("0 3 ", "0 3 ", [false, false]),
         ("0 3 aa+", "0 3 MM- aa-", [false, false]),
