@@ -7,7 +7,7 @@ use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
 use crate::support::jobs::{KEY, sh};
 use crate::support::pty::Pty;
 use crate::support::wait::{SOON, stays};
-use crate::support::{JobDir, Run, Server, wait_until};
+use crate::support::{JobDir, Run, Server, tools, wait_until};
 
 /// Half of this is left for a process that gets TERM halfway to its KILL.
 const KILL_AFTER: [&str; 2] = ["--kill-after", "4s"];
@@ -85,6 +85,44 @@ fn a_process_that_is_found_late_gets_term_unless_it_has_had_it_with_its_group() 
         let _ = run.finish().any_output();
         assert_eq!([dir.read("a"), dir.read("b")], ["TERM", "TERM"], "{script}");
     }
+}
+
+/// Starts 30 workers, each in its own process group and behind its own launcher. After TERM, the
+/// launchers exit one after the other, so that some vanish in the middle of a scan.
+const VANISHING_LAUNCHERS: &str = "
+import os, signal, time
+TERM = {signal.SIGTERM}
+signal.pthread_sigmask(signal.SIG_BLOCK, TERM)
+signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+log = os.open('a', os.O_WRONLY | os.O_APPEND)
+def work() -> None:
+    os.setpgid(0, 0)
+    os.write(log, b'ready ')
+    signal.sigwait(TERM)
+    os.write(log, b'twice ' if signal.sigtimedwait(TERM, 0.5) else b'once ')
+def linger(seconds: float) -> None:
+    signal.sigwait(TERM)
+    time.sleep(seconds)
+for number in range(30):
+    if os.fork() == 0:
+        linger(number / 1000) if os.fork() else work()
+        os._exit(0)
+linger(0.1)
+os.kill(os.getpid(), signal.SIGKILL)
+";
+
+#[test]
+fn a_process_that_one_scan_misses_gets_no_second_term() {
+    let Some(python) = tools::python() else { return };
+    let (server, dir) = (Server::start(), scripts());
+    dir.script("job", VANISHING_LAUNCHERS);
+    let run = sh(&server, &["--ttl", "6s", "--kill-after", "1m"], &format!("exec {python} job"));
+    let mut run = run.in_dir(dir.path()).spawn();
+    let count = |word| dir.read("a").matches(word).count();
+    wait_until("the workers are ready", SOON, || count("ready") == 30);
+    Run::on(&server, ["stop", "--force", KEY]).finish().any_output().expect_status(0);
+    let _ = run.finish().any_output();
+    assert_eq!((count("once"), count("twice")), (30, 0));
 }
 
 #[test]

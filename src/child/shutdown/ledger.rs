@@ -11,7 +11,7 @@
 use super::rules::Signalled;
 use crate::child::process::Process;
 use crate::clock::BootTime;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A signal, and when it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +68,9 @@ pub(super) struct SignalLedger {
     term_signal: i32,
     /// The processes of the last scan, in its order.
     entries: Vec<(Process, Receipt)>,
+    /// The entries of earlier scans that have had the signal, by pid. They are kept because a scan
+    /// misses the descendants of a process that dies during it.
+    signalled_earlier: BTreeMap<i32, (Process, Receipt)>,
     /// What the leader's process group has received as a whole.
     group: Receipt,
     /// What is assumed of a process that earlier scans have missed.
@@ -82,6 +85,7 @@ impl SignalLedger {
             leader,
             term_signal,
             entries: Vec::new(),
+            signalled_earlier: BTreeMap::new(),
             group: Receipt::Nothing,
             unseen: Receipt::Nothing,
             whole_job_at: BootTime::NEVER,
@@ -94,13 +98,20 @@ impl SignalLedger {
         let id = |it: &Process| (it.pid, (it.pid != self.leader).then_some(it.start_ticks));
         let old: HashMap<_, _> =
             self.entries.iter().map(|(old, receipt)| (id(old), *receipt)).collect();
+        let signalled = self.entries.iter().filter(|(_, it)| it.signalled() == Signalled::Yes);
+        self.signalled_earlier.extend(signalled.map(|entry| (entry.0.pid, *entry)));
+        let known_receipt = |process: &Process| {
+            old.get(&id(process)).copied().or_else(|| {
+                let (earlier, receipt) = self.signalled_earlier.get(&process.pid)?;
+                (id(earlier) == id(process)).then_some(*receipt)
+            })
+        };
         let mut parents = HashMap::new();
         let entry = |process: &Process| {
             // The leader's children inherit nothing, because of `--signal-main`.
             let parent =
                 parents.get(&process.parent).copied().filter(|_| process.parent != self.leader);
-            let own =
-                old.get(&id(process)).copied().unwrap_or_else(|| self.of_newcomer(process, parent));
+            let own = known_receipt(process).unwrap_or_else(|| self.of_newcomer(process, parent));
             let receipt =
                 self.check_effect(own.and(self.of_group(process, scan)), process, parent, scan);
             // A doubt about the parent's group says nothing about a child in another group.
@@ -300,6 +311,17 @@ mod tests {
             &mut ledger,
             &[("main", LEADER, 2, LEADER, OLD, Yes), ("worker", 11, LEADER, LEADER, NEW, No)],
         );
+    }
+
+    #[test]
+    fn a_signal_is_remembered_while_scans_miss_the_process_but_not_for_a_reused_pid() {
+        let mut ledger = SignalLedger::new(LEADER, SIGTERM);
+        assert_scan(&mut ledger, &[("a", 20, 9, 1, OLD, No), ("b", 21, 9, 1, OLD, No)]);
+        ledger.note_signal(0, TERM);
+        ledger.note_signal(1, TERM);
+        assert_scan(&mut ledger, &[]);
+        assert_scan(&mut ledger, &[]);
+        assert_scan(&mut ledger, &[("a", 20, 2, 1, OLD, Yes), ("other", 21, 2, 1, NEW, No)]);
     }
 
     #[test]
