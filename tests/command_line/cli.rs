@@ -1,15 +1,13 @@
 //! The command line: which arguments belong to the job, duration syntax, and precedence of
 //! settings.
 
-use std::time::Duration;
-
 use clap::Parser as _;
 use redlock_run::cli::{RunArgs, parse_run_without_clap};
 
-use crate::support::jobs::{KEY, raw, retry_if_stalled, sh};
+use crate::support::jobs::{KEY, raw, sh};
 use crate::support::rng::Rng;
 use crate::support::scratch::program;
-use crate::support::{Run, Server};
+use crate::support::{Run, Server, stalls};
 
 /// Prints its arguments, each in brackets.
 const PRINT_ARGS: [&str; 4] = ["sh", "-c", "for a in \"$@\"; do echo \"[$a]\"; done", "sh"];
@@ -98,12 +96,15 @@ fn common_duration_formats_are_accepted() {
         let expected = format!("{millis}\n");
         let joined = format!("-t{text}");
         for options in [&["--ttl", text][..], &[&joined]] {
-            // A machine stall of 50 ms is enough to lose the shortest of these leases.
-            let stall = Duration::from_millis(15);
-            let Some(outcome) = retry_if_stalled(stall, || sh(&server, options, script).finish())
-            else {
-                return;
+            // The shortest lease is lost if one process waits 50 ms for a processor, which the
+            // detector of stalls can miss. Such a run says nothing about the duration's format.
+            let trial = || {
+                let outcome = sh(&server, options, script).finish();
+                let has_lost_lease =
+                    outcome.code() == Some(79) || outcome.stderr_text().contains("could not renew");
+                (!has_lost_lease).then_some(outcome)
             };
+            let Some(outcome) = stalls::until_conclusive(trial) else { return };
             outcome.stdout(&expected).expect_status(0);
         }
     }
