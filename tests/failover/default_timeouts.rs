@@ -166,6 +166,9 @@ fn assert_survives_in_cluster(death: Death) {
     network.on(6, || {
         let call = |args: &[&str]| file.call(args);
         let job = HealthyJob::start(&call, &cluster.servers[0], &[]);
+        // The default lease often survives too, so survival does not show that the line has effect.
+        let lease_ms: i64 = cluster.servers[owner].redis.query(&["PTTL", KEY]);
+        assert!(lease_ms > 30_000, "the lease is only {lease_ms} ms");
         death.assert_survived_by(job, &network, &mut cluster.servers, owner).expect("a failover");
     });
 }
