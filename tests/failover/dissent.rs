@@ -60,7 +60,7 @@ fn two_new_sentinels_beside_an_empty_master_do_not_outvote_the_real_one() {
     job.assert_survives(&watched.servers[0]);
 }
 
-/// That is the state of a Sentinel after `SENTINEL RESET`, if the others are gone.
+/// A Sentinel has no peers after `SENTINEL RESET`, if the others are gone.
 #[test]
 fn new_sentinels_do_not_outvote_one_without_peers_that_has_the_only_live_replica() {
     let mut watched = SentinelGroup::start(1, None, None);

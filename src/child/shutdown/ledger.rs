@@ -69,7 +69,7 @@ pub(super) struct SignalLedger {
     /// The processes of the last scan, in its order.
     entries: Vec<(Process, Receipt)>,
     /// The entries of earlier scans that have had the signal, by pid. They are kept because a scan
-    /// misses the descendants of a process that dies during it.
+    /// misses the descendants of a process that dies during that scan.
     signalled_earlier: BTreeMap<i32, (Process, Receipt)>,
     /// What the leader's process group has received as a whole.
     group: Receipt,

@@ -232,7 +232,7 @@ impl Replicas {
             _ => {}
         }
         let mut fault = self.unconfirmed_fault(&missing, offsets.is_some());
-        // A Sentinel soon lists an announced address that it cannot reach as a replica that is down.
+        // A known link can be stray too, because a Sentinel lists an unreachable address as down.
         let stray_link = unknown
             .iter()
             .find(|link| !unlisted.iter().any(|it| it.could_have(link)))
