@@ -87,7 +87,7 @@ fn section(path: &str, heading: &str) -> String {
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
-const PROCEDURES: [(&str, &str); 9] = [
+const PROCEDURES: [(&str, &str); 11] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
@@ -96,6 +96,8 @@ const PROCEDURES: [(&str, &str); 9] = [
     ("docs/redis/tls-and-acl.md", "Log in with short-lived tokens"),
     ("docs/guide/cron.md", "Convert a crontab"),
     ("docs/guide/cron.md", "Check the result"),
+    ("docs/guide/cron.md", "Add the alert"),
+    ("docs/guide/cron.md", "Change a job"),
     ("docs/reference/commands.md", "Pause a daemon"),
 ];
 
@@ -286,7 +288,7 @@ fn check_crontab_entry(reader: &Reader, entry: &str) {
     if !command.contains("--schedule") {
         // A monitoring entry: it needs successful scheduled runs to report on.
         reader.dir.script("crontab", entry);
-        let runs = "for key in nightly report shop-sync; do redlock-run --schedule '0 3 * * *' --key $key -- true; done";
+        let runs = "for key in nightly report; do redlock-run --schedule '0 3 * * *' --key $key -- true; done";
         reader.run(runs).any_output().expect_status(0);
     }
     for _ in 0..2 {

@@ -2,6 +2,7 @@
 
 use super::{Reader, blocks, page, pages, section};
 use crate::command_line::check_crontab::check;
+use crate::support::Outcome;
 
 const GUIDE: &str = "docs/guide/cron.md";
 
@@ -36,30 +37,96 @@ fn the_guide_quotes_a_real_finding() {
     check("30 4 * * * redlock-run --schedule '30 2 * * *' -k a b").stdout(finding).expect_status(1);
 }
 
+/// Hosts with the guide's two alert lines. They take turns in one directory.
+struct AlertedHosts {
+    reader: Reader,
+    lines: String,
+}
+
+const JOB: &str = "0 3 * * * redlock-run --schedule '0 3 * * *' --key shop-sync -- true";
+
+impl AlertedHosts {
+    fn new() -> Self {
+        let (_, lines) = blocks(&section(GUIDE, "Add the alert")).remove(0);
+        // The reader's clock shows 03:00, so this is a tick, and the next is far away.
+        Self { reader: Reader::new(), lines: lines.replace("5-55/10 *", "0 3") }
+    }
+
+    /// Runs one of the two lines on a host that has `jobs`.
+    fn run_line(&self, index: usize, jobs: &str) -> Outcome {
+        self.reader.dir.script("crontab", &format!("{jobs}\n{}", self.lines));
+        self.reader.run(command_of(self.lines.lines().nth(index).expect("two lines")))
+    }
+
+    fn compare(&self, jobs: &str) -> Outcome {
+        self.run_line(1, jobs)
+    }
+
+    fn pings(&self, jobs: &str) -> bool {
+        let outcome = self.run_line(0, jobs);
+        let has_pinged = self.reader.calls() == ["curl"];
+        // Cron mails the reason of a missing ping, and nothing otherwise.
+        assert_eq!(outcome.stdout_text().is_empty(), has_pinged);
+        outcome.stdout_contains("").expect_status((!has_pinged).into());
+        has_pinged
+    }
+
+    fn begin_next_tick(&self) {
+        self.reader.server.redis.send(&["DEL", "shop-same-crontab:tick"]);
+    }
+}
+
+fn command_of(line: &str) -> &str {
+    line.splitn(6, ' ').last().expect("a command")
+}
+
 #[test]
 fn the_alert_pings_only_while_the_jobs_and_the_crontab_are_right() {
-    let (_, line) = blocks(&section(GUIDE, "Add the alert")).remove(0);
-    let alert = &line[line.find("redlock-run").expect("the alert")..];
-    let reader = Reader::new();
-    let pings = || {
-        let _ = reader.run(alert).any_output();
-        reader.calls() == ["curl"]
-    };
-    let run = |line: &str, code| reader.run(line).any_output().expect_status(code);
-    let sync = "redlock-run --schedule '0 3 * * *' --key shop-sync -- true";
-    let install = |times| reader.dir.script("crontab", &format!("{times} {sync}\n{line}"));
-    install("0 3 * * *");
-    assert!(!pings(), "Redis has no data");
-    run(sync, 0);
-    assert!(pings());
-    install("0 4 * * *");
-    assert!(!pings(), "the times differ");
-    install("0 3 * * *");
-    assert!(pings());
-    for (key, remedy) in [("shop-a", "--key shop-a -- true"), ("shop-b", "forget shop-b")] {
+    let hosts = AlertedHosts::new();
+    let run = |line: &str, code| hosts.reader.run(line).any_output().expect_status(code);
+    assert!(!hosts.pings(JOB), "Redis has no data");
+    hosts.compare(JOB).expect_status(0);
+    assert!(hosts.pings(JOB));
+    assert!(!hosts.pings(&JOB.replacen("0 3", "0 4", 1)), "the times differ");
+    assert!(hosts.pings(JOB));
+    for (key, remedy) in [("shop-a", "--key shop-a -- true"), ("shpo-b", "forget shpo-b")] {
         run(&format!("redlock-run --schedule '0 3 * * *' --key {key} -- false"), 1);
-        assert!(!pings(), "a job has failed");
+        assert!(!hosts.pings(JOB), "a job has failed");
         run(&format!("redlock-run {remedy}"), 0);
-        assert!(pings(), "{remedy}");
+        assert!(hosts.pings(JOB), "{remedy}");
+    }
+}
+
+#[test]
+fn no_host_pings_while_an_edit_is_missing_on_one() {
+    let hosts = AlertedHosts::new();
+    let moved = JOB.replace("0 3", "0 4");
+    let added = format!("{JOB}\n{}", JOB.replace("sync", "new"));
+    let with_own_job = format!("# web2\n{JOB}\n@daily logrotate # redlock-run: ignore");
+    for edited in
+        [&moved, &added, "", &format!("#{JOB}"), &format!("{JOB} -v"), &format!("A=1\n{JOB}")]
+    {
+        hosts.begin_next_tick();
+        hosts.compare(JOB).expect_status(0);
+        hosts.compare(edited).expect_status(1);
+        // A third host that agrees with the first must not clear the failure.
+        hosts.compare(JOB).expect_status(1);
+        assert!(!hosts.pings(JOB) && !hosts.pings(edited), "{edited}");
+
+        hosts.begin_next_tick();
+        hosts.compare(JOB).expect_status(0);
+        hosts.compare(&with_own_job).expect_status(0);
+        assert!(hosts.pings(JOB));
+    }
+}
+
+#[test]
+fn a_rerun_gets_the_arguments_that_cron_gives_although_its_tick_is_done() {
+    let (_, print_lines) = blocks(&section(GUIDE, "Change a job")).remove(0);
+    let reader = Reader::new();
+    let line = r"0 3 * * * redlock-run --schedule '0 3 * * *' --key a -c 'echo '\''5\% 6\%'\'''";
+    reader.dir.script("crontab", line);
+    for line in [line.replace(r"\%", "%"), reader.run(&print_lines).stdout_text()] {
+        reader.run(command_of(&line)).stdout("5% 6%\n").expect_status(0);
     }
 }
