@@ -45,6 +45,16 @@ fn findings_go_to_standard_output_and_only_a_terminal_hears_of_success() {
     assert_eq!(terminal.wait().code(), Some(0));
 }
 
+/// The mark of a deleted job passes to the next line, and the count shows that.
+#[test]
+fn the_count_names_the_ignored_lines() {
+    let mark = "# redlock-run: ignore";
+    let line = format!("echo '{mark}\n{RIGHT}{RIGHT}@daily a {mark}' | redlock-run check-crontab");
+    let mut terminal = Pty::spawn(Run::of("sh", ["-c", &line]).into_command());
+    terminal.read_until("ok: 1 job checked, 2 ignored (lines 2, 4)");
+    assert_eq!(terminal.wait().code(), Some(0));
+}
+
 #[test]
 fn bad_input_gets_one_message() {
     for (line, message, code) in [

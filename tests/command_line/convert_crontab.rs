@@ -142,7 +142,10 @@ fn each_cause_has_one_message_without_arguments() {
     let cronic = convert("@daily cronic a").stdout_contains("-- cronic a");
     cronic.stderr_contains("move cronic in front").expect_status(0);
     assert!(!convert("@daily set -o pipefail; a | b").stderr_text().contains("as ok"));
-    convert("").stderr_contains("contains no job").expect_status(0);
+    convert("")
+        .stderr_contains("contains no job")
+        .stderr_contains("hint: do not install the result")
+        .expect_status(0);
 }
 
 #[test]

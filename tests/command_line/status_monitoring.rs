@@ -16,6 +16,12 @@ fn status(server: &Server, args: &[&str]) -> Outcome {
     Run::on(server, ["status"].iter().chain(args)).finish()
 }
 
+fn status_on_terminal(server: &Server, args: &str, code: u8) -> String {
+    let line = format!("redlock-run status {args}; echo code $?");
+    let shell = Run::of("sh", ["-c", &line]).env("REDLOCK_RUN_URL", server.url());
+    Pty::spawn(shell.into_command()).read_until(&format!("code {code}"))
+}
+
 /// A single failure of a job that runs every five minutes should not raise an alert.
 #[test]
 fn max_age_applies_to_the_last_successful_run() {
@@ -302,8 +308,22 @@ fn a_check_warns_of_a_pattern_without_a_match_only_on_a_terminal() {
     let server = Server::start();
     Run::on(&server, ["-k", "shop-a", "true"]).finish().expect_status(0);
     status(&server, &["--failed", "--overdue", "shpo-*"]).expect_status(0);
-    let line = "redlock-run status --failed --overdue 'shpo-*' 'shop-*'; echo code $?";
-    let shell = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
-    let shown = Pty::spawn(shell.into_command()).read_until("code 0");
+    let shown = status_on_terminal(&server, "--failed --overdue 'shpo-*' 'shop-*'", 0);
     assert!(shown.contains("no lock matches 'shpo-*'") && !shown.contains("shop-"), "{shown}");
+}
+
+#[test]
+fn a_terminal_hears_of_forget_if_no_host_has_asked_for_an_overdue_tick() {
+    let server = Server::start();
+    let has_hint =
+        |args, code| status_on_terminal(&server, args, code).contains("redlock-run forget job");
+    sh(&server, &["--once-per", "1h"], "true").finish().expect_status(0);
+    assert!(!has_hint("--overdue", 0));
+    server.redis.send(&["DEL", "job:last", "job:runs"]);
+    pass(&server, 180);
+    assert!(has_hint("--overdue", 1) && !has_hint("--failed", 0));
+    status(&server, &["--overdue"]).stdout_contains("was due").expect_status(1);
+
+    Run::on(&server, ["acquire", "--ttl", "1h", KEY]).finish().any_output().expect_status(0);
+    assert!(!has_hint("--overdue", 1), "the holder keeps the job from running");
 }

@@ -5,6 +5,7 @@ use crate::support::Server;
 use crate::support::cluster::Cluster;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{KEY, SLEEPS};
+use crate::support::pty::Pty;
 use crate::support::wait::SOON;
 use crate::support::{Run, wait_until};
 
@@ -26,6 +27,7 @@ fn assert_forgets(url: &str, keys: impl Fn() -> Vec<String>) {
     at(url, &["status"]).stdout_contains("older\t").expect_status(0);
     at(url, &["forget", "old"])
         .stderr_contains("there is no record of lock 'old'")
+        .stderr_contains("hint: give the whole key; redlock-run status lists")
         .expect_status(1);
 }
 
@@ -78,4 +80,13 @@ fn nothing_is_forgotten_while_one_of_the_locks_is_held() {
     at(url, &["pause", "idle"]).any_output().expect_status(0);
     at(url, &["forget", "idle"]).stderr_contains("redlock-run resume idle").expect_status(75);
     assert!(server.redis.exists("idle:last"));
+}
+
+#[test]
+fn a_terminal_is_told_that_a_forgotten_job_can_run_again() {
+    let server = Server::start();
+    Run::on(&server, ["-k", KEY, "true"]).finish().expect_status(0);
+    let mut terminal = Pty::spawn(Run::on(&server, ["forget", KEY]).into_command());
+    terminal.read_until("hint: this deletes only records");
+    assert_eq!(terminal.wait().code(), Some(0));
 }

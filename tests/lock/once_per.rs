@@ -311,7 +311,8 @@ fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
     assert_eq!(refused.len(), 10);
     for outcome in refused {
         outcome
-            .stderr_contains("already ran 'sh' (")
+            .stderr_contains("already ran a job (")
+            .stderr_contains("redlock-run -k job -- COMMAND")
             .stderr_contains("hint: give each crontab line a key of its own")
             .expect_status(78);
     }

@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub struct CheckedCrontab {
     pub checked_jobs: usize,
-    pub ignored_jobs: usize,
+    pub ignored_lines: Vec<usize>,
     /// Each finding with the number of its line, in the order of the file.
     pub findings: Vec<(usize, LineFinding)>,
 }
@@ -57,7 +57,7 @@ pub fn check(
     }
     Ok(CheckedCrontab {
         checked_jobs: entries.len(),
-        ignored_jobs: ignored.len(),
+        ignored_lines: ignored.iter().map(|entry| entry.line).collect(),
         findings: all_findings,
     })
 }

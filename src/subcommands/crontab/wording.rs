@@ -12,9 +12,21 @@ pub(super) const NESTED_LOCK_HINT: &str = "in the wrapped lines, replace each fl
 /// The hint to mark a line. It prefers the trailing form, because a mark on a line of its own
 /// passes to the next job when its job is deleted.
 pub(super) fn mark_hint(condition: &str) -> String {
-    format!("if {condition}, end the line with '{IGNORE_MARK}'; put that above a line with %")
+    format!(
+        "if {condition}, end the line with '{IGNORE_MARK}'; if the command contains a %, put that comment on a line of its own above the job"
+    )
 }
 
 pub(super) fn count_jobs(count: usize) -> String {
     format!("{count} {}", if count == 1 { "job" } else { "jobs" })
+}
+
+/// Formats ascending line numbers, as in `lines 2, 5-9`.
+pub(super) fn name_lines(numbers: &[usize]) -> String {
+    let ranges = numbers.chunk_by(|one, next| one + 1 == *next).map(|range| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => range[0].to_string(),
+    });
+    let noun = if numbers.len() == 1 { "line" } else { "lines" };
+    format!("{noun} {}", ranges.collect::<Vec<_>>().join(", "))
 }

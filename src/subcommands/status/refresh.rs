@@ -164,6 +164,9 @@ impl<'a> StatusCommand<'a> {
         if matches!(self.view, ReportKind::Checks(_)) && !self.args.keys.is_empty() {
             warnings.extend(refresh.unmatched.warnings());
         }
+        if matches!(&self.view, ReportKind::Checks(checks) if checks.overdue) && !self.args.watch {
+            warnings.extend(refresh.remarks.advice_on_overdue_jobs());
+        }
         if is_capable_terminal()
             && let Some(names) = describe_refused_names(&refresh.left_out)
         {

@@ -4,12 +4,12 @@ use crate::crontab::{CheckedCrontab, LineFinding, Obstacle, OutsidePart, ReasonT
 use crate::stderr::Message;
 use crate::subcommands::crontab::reasons::{describe_escape, describe_percent, explain};
 use crate::subcommands::crontab::wording::{
-    NESTED_LOCK_HINT, NO_JOB, USER_COLUMN_HINT, count_jobs, mark_hint,
+    NESTED_LOCK_HINT, NO_JOB, USER_COLUMN_HINT, count_jobs, mark_hint, name_lines,
 };
 
 /// Returns `None` if all is well.
 pub(super) fn describe_findings(checked: &CheckedCrontab) -> Option<String> {
-    if checked.checked_jobs + checked.ignored_jobs == 0 {
+    if checked.checked_jobs == 0 && checked.ignored_lines.is_empty() {
         let hint = "name the crontab's file, or run crontab -l as the user who has the jobs";
         return Some(format!("{}\n", Message::new(NO_JOB).hint(hint)));
     }
@@ -19,8 +19,9 @@ pub(super) fn describe_findings(checked: &CheckedCrontab) -> Option<String> {
 }
 
 pub(super) fn describe_success(checked: &CheckedCrontab) -> String {
-    let (jobs, ignored) = (count_jobs(checked.checked_jobs), checked.ignored_jobs);
-    format!("ok: {jobs} checked, {ignored} ignored\n")
+    let (jobs, ignored) = (count_jobs(checked.checked_jobs), &checked.ignored_lines);
+    let lines = if ignored.is_empty() { "" } else { &format!(" ({})", name_lines(ignored)) };
+    format!("ok: {jobs} checked, {} ignored{lines}\n", ignored.len())
 }
 
 fn describe(finding: &LineFinding) -> Message {

@@ -9,7 +9,9 @@ use crate::crontab::{
 use crate::schedule::ExpressionError;
 use crate::stderr::Message;
 use crate::subcommands::crontab::reasons::explain;
-use crate::subcommands::crontab::wording::{NESTED_LOCK_HINT, NO_JOB, count_jobs, mark_hint};
+use crate::subcommands::crontab::wording::{
+    NESTED_LOCK_HINT, NO_JOB, count_jobs, mark_hint, name_lines,
+};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -54,7 +56,7 @@ pub(super) fn describe_conversion(
 fn summary(jobs: &[(usize, JobConversion<'_>)], conversion: &Conversion) -> String {
     let wrapped =
         match jobs.iter().filter(|(_, job)| matches!(job, JobConversion::Wrapped(_))).count() {
-            0 if jobs.is_empty() => return NO_JOB.into(),
+            0 if jobs.is_empty() => return describe_input_without_job().to_string(),
             0 => return "no job was converted".into(),
             count => count_jobs(count),
         };
@@ -66,6 +68,12 @@ fn summary(jobs: &[(usize, JobConversion<'_>)], conversion: &Conversion) -> Stri
         .hint("a job that is cut off starts again on another host, so a job that must never be repeated needs -n in front of its --key")
         .hint(format!("next, {limits}run redlock-run check-crontab on the result, and run redlock-run check on each host"))
         .to_string()
+}
+
+fn describe_input_without_job() -> Message {
+    Message::new(NO_JOB)
+        .hint("do not install the result, because it would remove all jobs")
+        .hint("run crontab -l as the user who has the jobs, and write to a new file, because > empties a file before it is read")
 }
 
 fn remarks_on(job: &JobConversion<'_>) -> Vec<LineRemark> {
@@ -170,14 +178,4 @@ const fn tool_name(tool: CrontabTool) -> &'static str {
         CrontabTool::DjangoCrontab => "django-crontab",
         CrontabTool::Puppet => "Puppet",
     }
-}
-
-/// Formats ascending line numbers, as in `lines 2, 5-9`.
-fn name_lines(numbers: &[usize]) -> String {
-    let ranges = numbers.chunk_by(|one, next| one + 1 == *next).map(|range| match range {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => range[0].to_string(),
-    });
-    let noun = if numbers.len() == 1 { "line" } else { "lines" };
-    format!("{noun} {}", ranges.collect::<Vec<_>>().join(", "))
 }
