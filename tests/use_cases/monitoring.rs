@@ -238,6 +238,23 @@ fn a_skipped_start_names_the_tick_that_made_it_skip() {
 }
 
 #[test]
+fn cron_mails_a_tick_that_is_skipped_because_the_job_was_moved() {
+    let fleet = after_a_good_night(1);
+    let start = |options: &[&str]| fleet.job(options, "./backup", "echo ran").finish();
+    // Both schedules have the completed tick, so no run is lost.
+    start(&["--schedule", "0 3,15 * * *"]).expect_status(0);
+    fleet.pass(HOUR);
+    start(&["--schedule", "0 4 * * *"])
+        .stderr_contains("which also counts for the tick")
+        .stderr_contains("hint: that run had another --schedule")
+        .expect_status(0);
+    start(&["-q", "--schedule", "0 4 * * *"]).expect_status(0);
+    // A line that catches up would otherwise send that mail all day.
+    fleet.pass(2 * HOUR);
+    start(&["--schedule", "0 4 * * *"]).expect_status(0);
+}
+
+#[test]
 fn the_catch_up_recipe_is_silent_on_a_normal_day() {
     let fleet = after_a_good_night(1);
     for _ in 0..23 {
