@@ -3,7 +3,7 @@
 use super::entries::{CronEntry, CrontabTool, UnexpectedUserColumn, read_entries};
 use super::hazards::{FlockFile, flock_files};
 use super::job::{self, ReasonToLeave};
-use super::keys::{JobKeys, KeyPrefix};
+use super::keys::{JobKeys, KeyPrefix, NewKey};
 use super::line::{CrontabFormat, lines_of};
 use super::simple_command::ShellOperator;
 use std::collections::BTreeMap;
@@ -50,9 +50,14 @@ pub struct WrappedJob<'a> {
 pub enum Caveat {
     /// The command has a pipe, and does not set `pipefail`.
     UncheckedPipe,
+    /// The last command follows a `||`, so its exit code replaces that of a failure.
+    Fallback,
     /// cronic exits with code 0 after a failure.
     Cronic,
     ConcernsOwnHost,
+    MisspeltMark,
+    /// Another line probably has the same times and command.
+    Duplicate,
     /// The keys of the lines that were already wrapped have another prefix.
     NewPrefix,
     OverwrittenBy(CrontabTool),
@@ -95,8 +100,11 @@ fn convert_job<'a>(
     } else if entry.command.uses_redlock_run() {
         JobConversion::AlreadyWrapped
     } else {
-        match job::wrap(entry, time_limit, &keys.new_key(&entry.columns, &entry.command)) {
-            Ok(wrapped) => return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry, keys))),
+        let key = keys.new_key(&entry.columns, &entry.command);
+        match job::wrap(entry, time_limit, &key.text) {
+            Ok(wrapped) => {
+                return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry, &key, keys)));
+            }
             Err(reason) => JobConversion::Left(reason),
         }
     };
@@ -104,11 +112,18 @@ fn convert_job<'a>(
 }
 
 impl<'a> WrappedJob<'a> {
-    fn of(entry: &CronEntry<'a>, keys: &JobKeys<'_>) -> Self {
+    fn of(entry: &CronEntry<'a>, key: &NewKey, keys: &JobKeys<'_>) -> Self {
         let command = &entry.command;
         let has_unchecked_pipe =
             command.has(ShellOperator::Pipe) && command.words().all(|word| word != b"pipefail");
+        let has_fallback = command.simple_commands.last().is_some_and(|last| {
+            last.follows == Some(ShellOperator::Or)
+                && !matches!(last.written_words().next(), Some(b"exit" | b"false"))
+        });
         let caveats = [
+            entry.mentions_mark.then_some(Caveat::MisspeltMark),
+            key.is_numbered.then_some(Caveat::Duplicate),
+            has_fallback.then_some(Caveat::Fallback),
             has_unchecked_pipe.then_some(Caveat::UncheckedPipe),
             command.unquoted_names().any(|name| name == b"cronic").then_some(Caveat::Cronic),
             command

@@ -21,6 +21,8 @@ pub(super) struct CronEntry<'a> {
     pub(super) variables: CronVariables<'a>,
     /// The job has the [`IGNORE_MARK`].
     pub(super) is_ignored: bool,
+    /// The comment behind the job, or directly above it, has the words of the mark.
+    pub(super) mentions_mark: bool,
     pub(super) written_by: Option<CrontabTool>,
 }
 
@@ -83,6 +85,7 @@ pub(super) fn read_entries(
                 if format == CrontabFormat::User && !is_ignored {
                     refuse_user_as_program(line, &command)?;
                 }
+                let mentions_mark = [line_above, command.tail].into_iter().any(resembles_mark);
                 let is_of_django = contains(command.tail, "django-cronjobs");
                 let written_by = is_of_django.then_some(CrontabTool::DjangoCrontab).or(tool);
                 entries.push(CronEntry {
@@ -91,6 +94,7 @@ pub(super) fn read_entries(
                     command,
                     variables,
                     is_ignored,
+                    mentions_mark,
                     written_by,
                 });
                 // Only whenever has one comment for a block of jobs.
@@ -136,6 +140,14 @@ fn is_mark(text: &[u8]) -> bool {
         .split(' ')
         .try_fold(text, |rest, word| rest.trim_ascii_start().strip_prefix(word.as_bytes()));
     reason.is_some_and(|reason| !reason.first().is_some_and(u8::is_ascii_alphanumeric))
+}
+
+fn resembles_mark(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text).to_lowercase();
+    text.trim_start().strip_prefix('#').is_some_and(|comment| {
+        comment.trim_start_matches(['#', ' ', '\t']).starts_with("redlock")
+            && comment.contains("ignor")
+    })
 }
 
 fn contains(text: &[u8], part: &str) -> bool {

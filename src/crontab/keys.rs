@@ -48,6 +48,12 @@ impl KeyPrefix {
     }
 }
 
+pub(super) struct NewKey {
+    pub(super) text: String,
+    /// The key ends with a number, because another line has the same name and hash.
+    pub(super) is_numbered: bool,
+}
+
 pub(super) struct JobKeys<'a> {
     prefix: &'a KeyPrefix,
     /// The words of the lines that are already wrapped, among which are their keys.
@@ -76,7 +82,7 @@ impl<'a> JobKeys<'a> {
 
     /// Returns the prefix, the job's name and a hash, and a number if that key is in use. The
     /// hash has only 16 bits, so that it cannot confirm a guess at a password in the command.
-    pub(super) fn new_key(&mut self, job: &JobColumns<'_>, command: &CronCommand<'_>) -> String {
+    pub(super) fn new_key(&mut self, job: &JobColumns<'_>, command: &CronCommand<'_>) -> NewKey {
         let columns = [job.times.as_bytes(), job.user.unwrap_or_default(), command.code];
         let hash = stable_hash(columns.into_iter()) & 0xffff;
         let name = (self.prefix.name_of)(command).unwrap_or_else(|| "job".into());
@@ -86,7 +92,7 @@ impl<'a> JobKeys<'a> {
             *count += 1;
             let key = if *count == 1 { first.clone() } else { format!("{first}-{count}") };
             if !self.taken.contains(key.as_bytes()) {
-                return key;
+                return NewKey { text: key, is_numbered: *count > 1 };
             }
         }
     }

@@ -51,7 +51,7 @@ fn the_count_names_the_ignored_lines() {
     let mark = "# redlock-run: ignore";
     let line = format!("echo '{mark}\n{RIGHT}{RIGHT}@daily a {mark}' | redlock-run check-crontab");
     let mut terminal = Pty::spawn(Run::of("sh", ["-c", &line]).into_command());
-    terminal.read_until("ok: 1 job checked, 2 ignored (lines 2, 4)");
+    terminal.read_until("ok: 1 job checked, 2 ignored (lines 2, 4); the mark does not remove the --schedule of line 2, so only one host runs such a job");
     assert_eq!(terminal.wait().code(), Some(0));
 }
 

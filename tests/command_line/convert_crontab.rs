@@ -131,6 +131,7 @@ fn each_cause_has_one_message_without_arguments() {
     let expected = [
         "lines 33, 36: not converted, because @reboot",
         "lines 2-31: a failure in front of the |",
+        "lines 3-31: another line probably has the same job",
         "line 32: on this host, the command's first word is no program",
         "line 35: this host has no redlock-run",
         "32 jobs will now run on only one host",
@@ -200,6 +201,48 @@ fn remarks_name_their_lines_and_leave_the_exit_code_alone() {
         .stderr_contains("line 2: the job probably concerns its own host")
         .stderr_contains("line 4: Ansible will write the old line again")
         .expect_status(0);
+}
+
+#[test]
+fn remarks_name_the_slips_of_an_edit() {
+    let wrapped = convert("@daily a").stdout_text();
+    for (remark, slip, right) in [
+        ("is not the mark", "@daily a # redlock-run ignore", "@daily a # ignore its errors"),
+        (
+            "is not the mark",
+            "# Redlock: Ignore\n@daily a",
+            "@daily b # redlock-run: ignore\n@daily a",
+        ),
+        ("run twice", &format!("{wrapped}@daily a"), &format!("{wrapped}@hourly a")),
+        ("run twice", "@daily a\n@daily a", "@daily a\n@daily a b"),
+        ("the ||", "@daily a || echo failed", "@daily cd b || exit; a"),
+        (
+            "is not the mark",
+            "## redlock-run: ignore\n@daily a",
+            "#@daily b # redlock-run: ignore\n@daily a",
+        ),
+        ("the ||", "@daily a || b", "@daily a || { b; exit 1; }"),
+        ("the ||", "@daily a || true", "@daily a || exit 1"),
+    ] {
+        convert(slip).stdout_contains("--key").stderr_contains(remark).expect_status(0);
+        assert!(!convert(right).stderr_text().contains(remark), "{right}");
+    }
+}
+
+/// Otherwise `&& crontab a` would install the file that the shell has emptied.
+#[test]
+fn it_fails_if_the_output_is_the_input_file() {
+    let dir = JobDir::new();
+    let run = |files| {
+        let line = format!("echo '@daily b' >a; redlock-run {} {files}", CONVERT.join(" "));
+        Run::of("sh", ["-c", &line]).in_dir(dir.path()).finish()
+    };
+    for files in ["a >a", "<a >./a", "- <a >>a"] {
+        run(files).stderr_contains("is the input file").expect_status(64);
+    }
+    for files in ["a >b", "</dev/null >/dev/null"] {
+        run(files).any_output().expect_status(0);
+    }
 }
 
 #[test]

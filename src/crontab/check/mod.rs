@@ -29,6 +29,8 @@ use std::collections::BTreeMap;
 pub struct CheckedCrontab {
     pub checked_jobs: usize,
     pub ignored_lines: Vec<usize>,
+    /// The ignored lines that have a `--schedule`, and no finding that would explain their mark.
+    pub needlessly_marked_lines: Vec<usize>,
     /// Each finding with the number of its line, in the order of the file.
     pub findings: Vec<(usize, LineFinding)>,
 }
@@ -55,9 +57,15 @@ pub fn check(
         }
         all_findings.extend(findings.into_iter().map(|finding| (entry.line, finding)));
     }
+    let needlessly_marked = ignored.iter().filter(|entry| {
+        let CheckedLine { findings, scheduled_runs } = check_line(entry, read_call);
+        findings.is_empty()
+            && scheduled_runs.iter().any(|run| matches!(run.other_hosts, OtherHosts::SkipTick(_)))
+    });
     Ok(CheckedCrontab {
         checked_jobs: entries.len(),
         ignored_lines: ignored.iter().map(|entry| entry.line).collect(),
+        needlessly_marked_lines: needlessly_marked.map(|entry| entry.line).collect(),
         findings: all_findings,
     })
 }

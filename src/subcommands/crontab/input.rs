@@ -6,8 +6,9 @@ use crate::crontab::{CrontabFormat, UnexpectedUserColumn};
 use crate::escape::quote;
 use crate::exit_status::{UserError, config_error, usage_error};
 use crate::stderr::describe_io_error;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, IsTerminal, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Far above any real crontab: 10,000 jobs need about a quarter of this size.
@@ -21,7 +22,7 @@ pub(super) struct CrontabInput {
 impl CrontabInput {
     /// `example` is a call of the subcommand, for the hint of an error.
     pub(super) fn read(args: &CrontabArgs, example: &str) -> Result<Self, UserError> {
-        let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
+        let file = named_file(args);
         let is_system = args.system || file.is_some_and(is_system_crontab);
         let format = if is_system { CrontabFormat::System } else { CrontabFormat::User };
         let text = read_crontab(file).map_err(|error| {
@@ -29,6 +30,24 @@ impl CrontabInput {
         })?;
         Ok(Self { text, format })
     }
+}
+
+/// Returns `None` for standard input.
+fn named_file(args: &CrontabArgs) -> Option<&Path> {
+    args.file.as_deref().filter(|file| *file != Path::new("-"))
+}
+
+/// Fails if standard output is the file that `args` tells us to read.
+pub(super) fn refuse_output_to_input(args: &CrontabArgs) -> Result<(), UserError> {
+    let identity = |path: &Path| {
+        path.metadata().ok().filter(Metadata::is_file).map(|file| (file.dev(), file.ino()))
+    };
+    let input = identity(named_file(args).unwrap_or_else(|| Path::new("/proc/self/fd/0")));
+    if input.is_some() && input == identity(Path::new("/proc/self/fd/1")) {
+        return Err(usage_error("nothing is converted, because the output is the input file")
+            .hint("if a > has emptied that file, restore it, as with crontab -l; then write to a new file"));
+    }
+    Ok(())
 }
 
 pub(super) fn user_column_error(consequence: &str, column: &UnexpectedUserColumn) -> UserError {

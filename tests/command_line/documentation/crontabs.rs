@@ -104,13 +104,13 @@ fn no_host_pings_while_an_edit_is_missing_on_one() {
     let added = format!("{JOB}\n{}", JOB.replace("sync", "new"));
     let with_own_job = format!("# web2\n{JOB}\n@daily logrotate # redlock-run: ignore");
     for edited in
-        [&moved, &added, "", &format!("#{JOB}"), &format!("{JOB} -v"), &format!("A=1\n{JOB}")]
+        [&moved, &added, "", &format!("#{JOB}"), &format!("{JOB} -v"), &format!("  a = 1\n{JOB}")]
     {
         hosts.begin_next_tick();
         hosts.compare(JOB).expect_status(0);
-        hosts.compare(edited).expect_status(1);
+        hosts.compare(edited).stdout_contains("crontabs differ").expect_status(1);
         // A third host that agrees with the first must not clear the failure.
-        hosts.compare(JOB).expect_status(1);
+        hosts.compare(JOB).any_output().expect_status(1);
         assert!(!hosts.pings(JOB) && !hosts.pings(edited), "{edited}");
 
         hosts.begin_next_tick();
@@ -124,7 +124,7 @@ fn no_host_pings_while_an_edit_is_missing_on_one() {
 fn a_rerun_gets_the_arguments_that_cron_gives_although_its_tick_is_done() {
     let (_, print_lines) = blocks(&section(GUIDE, "Change a job")).remove(0);
     let reader = Reader::new();
-    let line = r"0 3 * * * redlock-run --schedule '0 3 * * *' --key a -c 'echo '\''5\% 6\%'\'''";
+    let line = r"0 3 * * * redlock-run --schedule '0 3 * * *' --key KEY -c 'echo '\''5\% 6\%'\'''";
     reader.dir.script("crontab", line);
     for line in [line.replace(r"\%", "%"), reader.run(&print_lines).stdout_text()] {
         reader.run(command_of(&line)).stdout("5% 6%\n").expect_status(0);

@@ -21,7 +21,14 @@ pub(super) fn describe_findings(checked: &CheckedCrontab) -> Option<String> {
 pub(super) fn describe_success(checked: &CheckedCrontab) -> String {
     let (jobs, ignored) = (count_jobs(checked.checked_jobs), &checked.ignored_lines);
     let lines = if ignored.is_empty() { "" } else { &format!(" ({})", name_lines(ignored)) };
-    format!("ok: {jobs} checked, {} ignored{lines}\n", ignored.len())
+    let still_wrapped = match checked.needlessly_marked_lines.as_slice() {
+        [] => String::new(),
+        lines => format!(
+            "; the mark does not remove the --schedule of {}, so only one host runs such a job",
+            name_lines(lines)
+        ),
+    };
+    format!("ok: {jobs} checked, {} ignored{lines}{still_wrapped}\n", ignored.len())
 }
 
 fn describe(finding: &LineFinding) -> Message {
@@ -86,7 +93,9 @@ fn describe_turns(schedule: Option<&str>) -> Message {
 
 fn describe_different_times(schedule: Option<&str>) -> Message {
     let hint = match schedule {
-        Some(times) => &format!("if cron's times are right, write --schedule '{times}'"),
+        Some(times) => &format!(
+            "if cron's times are right, write --schedule '{times}'; otherwise correct them"
+        ),
         None => {
             "write the same times in both places, and name the zone by which cron starts the line"
         }

@@ -2,7 +2,7 @@
 
 mod report;
 
-use super::input::{CrontabInput, user_column_error};
+use super::input::{CrontabInput, refuse_output_to_input, user_column_error};
 use crate::cli::ConvertCrontabArgs;
 use crate::config::parse_time_limit;
 use crate::crontab::{self, Conversion, JobConversion, KeyPrefix};
@@ -19,6 +19,7 @@ pub(in crate::subcommands) fn convert_crontab(
         prefix: parse_prefix(args)?,
         time_limit: args.time_limit.as_deref().map(time_limit_as_word).transpose()?,
     };
+    refuse_output_to_input(&args.crontab)?;
     let CrontabInput { text, format } =
         CrontabInput::read(&args.crontab, "convert-crontab --name shop >crontab.new")?;
     let converted = crontab::convert(&text, format, &conversion)

@@ -119,7 +119,7 @@ impl LineRemark {
                 "on this host, the command's first word is no program in the crontab's PATH",
                 match format {
                     CrontabFormat::User => {
-                        "if that word is a user, convert the old crontab again with --system"
+                        "check the word's spelling, and PATH= in the crontab; if that word is a user, convert the old crontab again with --system"
                     }
                     CrontabFormat::System => "check the word's spelling, and PATH= in the crontab",
                 },
@@ -149,6 +149,20 @@ fn describe_caveat(caveat: Caveat) -> Message {
         Caveat::UncheckedPipe => (
             "a failure in front of the | is recorded as ok",
             r"let the new line start a bash script with set -e -o pipefail; in a script, write % for \%",
+        ),
+        Caveat::Fallback => (
+            "a failure in front of the || is recorded as ok if the last command succeeds",
+            "if the alert must report that failure, write || { COMMAND; exit 1; }",
+        ),
+        Caveat::MisspeltMark => (
+            "the job's comment is not the mark, so the job will now run on only one host",
+            &format!(
+                "if every host must run it, write exactly '{IGNORE_MARK}', and convert the old crontab again"
+            ),
+        ),
+        Caveat::Duplicate => (
+            "another line probably has the same job, which will then run twice",
+            "look for this line's key without its last number, and delete one of the two lines unless you need both",
         ),
         Caveat::Cronic => {
             ("a failure behind cronic is recorded as ok", "move cronic in front of redlock-run")
