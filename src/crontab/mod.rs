@@ -32,8 +32,8 @@ mod simple_command;
 mod tests;
 
 pub use check::{
-    CheckedCrontab, LineFinding, Obstacle, OtherHosts, OutsidePart, WrittenCall, WrittenJob,
-    WrittenRun, check,
+    CheckedCrontab, LineDoubt, LineFinding, Obstacle, OtherHosts, OutsidePart, WrittenCall,
+    WrittenJob, WrittenRun, check,
 };
 pub use convert::{Caveat, Conversion, ConvertedCrontab, JobConversion, WrappedJob, convert};
 pub use entries::{CrontabTool, IGNORE_MARK, UnexpectedUserColumn};

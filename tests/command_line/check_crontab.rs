@@ -51,8 +51,28 @@ fn the_count_names_the_ignored_lines() {
     let mark = "# redlock-run: ignore";
     let line = format!("echo '{mark}\n{RIGHT}{RIGHT}@daily a {mark}' | redlock-run check-crontab");
     let mut terminal = Pty::spawn(Run::of("sh", ["-c", &line]).into_command());
-    terminal.read_until("ok: 1 job checked, 2 ignored (lines 2, 4); the mark does not remove the --schedule of line 2, so only one host runs such a job");
+    terminal.read_until("ok: 1 job checked, 2 ignored (lines 2, 4)");
+    terminal.read_until("line 2: the mark does not unwrap a job");
     assert_eq!(terminal.wait().code(), Some(0));
+}
+
+/// The job may have such an option itself, so this is no finding.
+#[test]
+fn only_a_terminal_hears_of_an_option_that_goes_to_the_job() {
+    let jobs = [
+        "-- b --time-limit 1h",
+        "-c b --ttl 1m",
+        "-- redlock-run --ttl 1m -k c d",
+        "b --ttl=s3cret",
+    ];
+    let crontab = jobs.map(|job| format!("@daily redlock-run -n -k a {job}")).join("\n");
+    check(&crontab).expect_status(0);
+    let line = format!("echo '{crontab}' | redlock-run check-crontab; echo code $?");
+    let shown = Pty::spawn(Run::of("sh", ["-c", &line]).into_command()).read_until("code 0");
+    let remarks: Vec<_> =
+        shown.lines().filter_map(|line| Some(line.split_once(" stands behind")?.0)).collect();
+    assert_eq!(remarks, ["line 1: --time-limit", "line 4: --ttl"]);
+    assert!(!shown.contains("s3cret"), "{shown}");
 }
 
 #[test]

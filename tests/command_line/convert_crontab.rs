@@ -134,7 +134,7 @@ fn each_cause_has_one_message_without_arguments() {
         "lines 3-31: another line probably has the same job",
         "line 32: on this host, the command's first word is no program",
         "line 35: this host has no redlock-run",
-        "32 jobs will now run on only one host",
+        "32 jobs will now run on only one host (lines 2-32, 35)",
     ];
     assert!(facts.len() == expected.len() && !messages.contains("secret"), "{messages}");
     assert!(facts.iter().zip(expected).all(|(fact, part)| fact.contains(part)), "{messages}");

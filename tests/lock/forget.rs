@@ -83,10 +83,13 @@ fn nothing_is_forgotten_while_one_of_the_locks_is_held() {
 }
 
 #[test]
-fn a_terminal_is_told_that_a_forgotten_job_can_run_again() {
+fn a_terminal_is_told_which_jobs_are_forgotten_and_that_they_can_run_again() {
     let server = Server::start();
-    Run::on(&server, ["-k", KEY, "true"]).finish().expect_status(0);
-    let mut terminal = Pty::spawn(Run::on(&server, ["forget", KEY]).into_command());
+    for key in ["a1", "a2"] {
+        Run::on(&server, ["-k", key, "true"]).finish().expect_status(0);
+    }
+    let mut terminal = Pty::spawn(Run::on(&server, ["forget", "a*"]).into_command());
+    terminal.read_until("forgot 2 jobs: 'a1', 'a2'");
     terminal.read_until("hint: this deletes only records");
     assert_eq!(terminal.wait().code(), Some(0));
 }

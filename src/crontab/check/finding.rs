@@ -35,6 +35,15 @@ pub enum LineFinding {
     Uncheckable(Obstacle),
 }
 
+/// What may be a slip, but may also be meant. It does not fail the check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LineDoubt {
+    /// The line has the mark and a scheduled run, but no finding that would explain the mark.
+    MarkOnWrappedJob,
+    /// The job's arguments include this option of a run.
+    OptionGoesToJob(&'static str),
+}
+
 /// What a line does outside its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OutsidePart {

@@ -15,7 +15,7 @@ mod one_line;
 mod surroundings;
 
 pub use call::{OtherHosts, WrittenCall, WrittenJob, WrittenRun};
-pub use finding::{LineFinding, Obstacle, OutsidePart};
+pub use finding::{LineDoubt, LineFinding, Obstacle, OutsidePart};
 
 use super::entries::{CronEntry, UnexpectedUserColumn, read_entries};
 use super::hazards::flock_files;
@@ -29,8 +29,7 @@ use std::collections::BTreeMap;
 pub struct CheckedCrontab {
     pub checked_jobs: usize,
     pub ignored_lines: Vec<usize>,
-    /// The ignored lines that have a `--schedule`, and no finding that would explain their mark.
-    pub needlessly_marked_lines: Vec<usize>,
+    pub lines_by_doubt: BTreeMap<LineDoubt, Vec<usize>>,
     /// Each finding with the number of its line, in the order of the file.
     pub findings: Vec<(usize, LineFinding)>,
 }
@@ -44,8 +43,12 @@ pub fn check(
         read_entries(crontab, format)?.into_iter().partition(|entry| entry.is_ignored);
     let (mut locks, mut files) = (FirstUses(BTreeMap::new()), FirstUses(BTreeMap::new()));
     let mut all_findings = Vec::new();
+    let mut lines_by_doubt = BTreeMap::<_, Vec<_>>::new();
     for entry in &entries {
-        let CheckedLine { mut findings, scheduled_runs } = check_line(entry, read_call);
+        let CheckedLine { mut findings, doubts, scheduled_runs } = check_line(entry, read_call);
+        for doubt in doubts {
+            lines_by_doubt.entry(doubt).or_default().push(entry.line);
+        }
         if !scheduled_runs.is_empty() {
             let own_locks = scheduled_runs.into_iter().map(|run| LockIdentity::of(run, entry));
             if let Some(as_line) = locks.record(entry.line, own_locks) {
@@ -57,15 +60,16 @@ pub fn check(
         }
         all_findings.extend(findings.into_iter().map(|finding| (entry.line, finding)));
     }
-    let needlessly_marked = ignored.iter().filter(|entry| {
-        let CheckedLine { findings, scheduled_runs } = check_line(entry, read_call);
-        findings.is_empty()
-            && scheduled_runs.iter().any(|run| matches!(run.other_hosts, OtherHosts::SkipTick(_)))
-    });
+    for entry in &ignored {
+        let CheckedLine { findings, scheduled_runs, .. } = check_line(entry, read_call);
+        if findings.is_empty() && !scheduled_runs.is_empty() {
+            lines_by_doubt.entry(LineDoubt::MarkOnWrappedJob).or_default().push(entry.line);
+        }
+    }
     Ok(CheckedCrontab {
         checked_jobs: entries.len(),
         ignored_lines: ignored.iter().map(|entry| entry.line).collect(),
-        needlessly_marked_lines: needlessly_marked.map(|entry| entry.line).collect(),
+        lines_by_doubt,
         findings: all_findings,
     })
 }

@@ -1,7 +1,7 @@
 //! The rules that need only one line.
 
 use super::call::{CallReader, OtherHosts, WrittenCall, WrittenJob, WrittenRun};
-use super::finding::{LineFinding, Obstacle};
+use super::finding::{LineDoubt, LineFinding, Obstacle};
 use super::surroundings::{CallSite, Place, SuccessMeans, call_sites, script_with_call};
 use crate::crontab::command::{CronCommand, is_redlock_run};
 use crate::crontab::entries::{CronEntry, DEFAULT_SHELL};
@@ -11,10 +11,15 @@ use crate::crontab::launchers::{MAX_NESTING, ShellScript, without_launchers};
 use crate::crontab::quoting::{has_open_quote, without_quotes};
 use crate::crontab::simple_command::SimpleCommand;
 use crate::schedule::{CronExpression, ExpressionError};
+use std::collections::BTreeSet;
+
+/// The options that people add to a wrapped line. `-n` is left out, because many programs have it.
+const OFTEN_ADDED_OPTIONS: [&str; 4] = ["--time-limit", "--ttl", "--splay", "--dry-run"];
 
 #[derive(Default)]
 pub(super) struct CheckedLine {
     pub(super) findings: Vec<LineFinding>,
+    pub(super) doubts: BTreeSet<LineDoubt>,
     /// The runs with `--schedule` or `--once-per`, including nested ones.
     pub(super) scheduled_runs: Vec<WrittenRun>,
 }
@@ -165,6 +170,9 @@ impl LineCheck<'_> {
         if let OtherHosts::SkipTick(schedule) = &run.other_hosts {
             self.result.findings.extend(self.finding_on_schedule(schedule));
         }
+        if let WrittenJob::LastWords(count) = run.job {
+            self.result.doubts.extend(options_among_last_words(call, count));
+        }
         self.check_job(&script_of(&run.job, call), depth);
         if run.other_hosts.skip_completed_run() {
             self.result.scheduled_runs.push(run);
@@ -197,6 +205,16 @@ impl LineCheck<'_> {
             }
         }
     }
+}
+
+/// The search ends at a nested run, because the options behind it are its own.
+fn options_among_last_words(call: &SimpleCommand<'_>, count: usize) -> Vec<LineDoubt> {
+    let words = call.arguments();
+    let job = words[words.len() - count..].iter().take_while(|word| !is_redlock_run(word));
+    job.filter_map(|word| word.split(|byte| *byte == b'=').next())
+        .filter_map(|name| OFTEN_ADDED_OPTIONS.into_iter().find(|option| option.as_bytes() == name))
+        .map(LineDoubt::OptionGoesToJob)
+        .collect()
 }
 
 fn is_schedule_option(word: &[u8]) -> bool {

@@ -1,6 +1,8 @@
 //! The output of `check-crontab`. It never repeats a job's arguments, because they may be secret.
 
-use crate::crontab::{CheckedCrontab, LineFinding, Obstacle, OutsidePart, ReasonToLeave};
+use crate::crontab::{
+    CheckedCrontab, LineDoubt, LineFinding, Obstacle, OutsidePart, ReasonToLeave,
+};
 use crate::stderr::Message;
 use crate::subcommands::crontab::reasons::{describe_escape, describe_percent, explain};
 use crate::subcommands::crontab::wording::{
@@ -21,14 +23,25 @@ pub(super) fn describe_findings(checked: &CheckedCrontab) -> Option<String> {
 pub(super) fn describe_success(checked: &CheckedCrontab) -> String {
     let (jobs, ignored) = (count_jobs(checked.checked_jobs), &checked.ignored_lines);
     let lines = if ignored.is_empty() { "" } else { &format!(" ({})", name_lines(ignored)) };
-    let still_wrapped = match checked.needlessly_marked_lines.as_slice() {
-        [] => String::new(),
-        lines => format!(
-            "; the mark does not remove the --schedule of {}, so only one host runs such a job",
-            name_lines(lines)
+    let count = format!("ok: {jobs} checked, {} ignored{lines}\n", ignored.len());
+    checked.lines_by_doubt.iter().fold(count, |text, (doubt, lines)| {
+        format!("{text}{}: {}\n", name_lines(lines), describe_doubt(*doubt))
+    })
+}
+
+fn describe_doubt(doubt: LineDoubt) -> Message {
+    match doubt {
+        LineDoubt::MarkOnWrappedJob => Message::new(
+            "the mark does not unwrap a job, so only one host runs it",
+        )
+        .hint(
+            "if every host must run it, restore the plain command, and run redlock-run forget KEY",
         ),
-    };
-    format!("ok: {jobs} checked, {} ignored{lines}{still_wrapped}\n", ignored.len())
+        LineDoubt::OptionGoesToJob(option) => {
+            Message::new(format!("{option} stands behind the program, so it goes to the job"))
+                .hint("if it is meant for redlock-run, move it in front of --key")
+        }
+    }
 }
 
 fn describe(finding: &LineFinding) -> Message {
@@ -42,7 +55,8 @@ fn describe(finding: &LineFinding) -> Message {
         LineFinding::SameKey { as_line } => {
             let fact =
                 format!("line {as_line} has the same key, so one job can use up the other's tick");
-            Message::new(fact).hint("give this line a --key of its own")
+            Message::new(fact)
+                .hint("give this line a --key of its own, or delete it if it is the same job")
         }
         LineFinding::SameFlockFile { as_line } => {
             let fact = format!(

@@ -54,17 +54,20 @@ pub(super) fn describe_conversion(
 }
 
 fn summary(jobs: &[(usize, JobConversion<'_>)], conversion: &Conversion) -> String {
-    let wrapped =
-        match jobs.iter().filter(|(_, job)| matches!(job, JobConversion::Wrapped(_))).count() {
-            0 if jobs.is_empty() => return describe_input_without_job().to_string(),
-            0 => return "no job was converted".into(),
-            count => count_jobs(count),
-        };
+    let wrapped = jobs.iter().filter(|(_, job)| matches!(job, JobConversion::Wrapped(_)));
+    let lines: Vec<_> = wrapped.map(|(line, _)| *line).collect();
+    let count = match lines.len() {
+        0 if jobs.is_empty() => return describe_input_without_job().to_string(),
+        0 => return "no job was converted".into(),
+        count => count_jobs(count),
+    };
     let limits = match conversion.time_limit {
         Some(_) => "",
-        None => "give each job a --time-limit in front of its --key, ",
+        None => {
+            "give each job a --time-limit in front of its --key (or convert the old crontab with that option), "
+        }
     };
-    Message::new(format!("{wrapped} will now run on only one host"))
+    Message::new(format!("{count} will now run on only one host ({})", name_lines(&lines)))
         .hint("a job that is cut off starts again on another host, so a job that must never be repeated needs -n in front of its --key")
         .hint(format!("next, {limits}run redlock-run check-crontab on the result, and run redlock-run check on each host"))
         .to_string()
