@@ -121,6 +121,16 @@ fn no_host_pings_while_an_edit_is_missing_on_one() {
 }
 
 #[test]
+fn a_pause_does_not_count_as_a_difference_between_hosts() {
+    let mut hosts = AlertedHosts::new();
+    // This stands for the wait that the next tick ends.
+    hosts.lines = hosts.lines.replace("--note", "-n --note");
+    let pause = "redlock-run pause --for 1h shop-same-crontab";
+    hosts.reader.run(pause).any_output().expect_status(0);
+    hosts.compare(JOB).expect_status(75);
+}
+
+#[test]
 fn a_rerun_gets_the_arguments_that_cron_gives_although_its_tick_is_done() {
     let (_, print_lines) = blocks(&section(GUIDE, "Change a job")).remove(0);
     let reader = Reader::new();
