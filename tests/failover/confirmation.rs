@@ -108,7 +108,10 @@ fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
     });
     // The waiter asks again 300 ms before an offer of the lock ends, so a longer stall rightly
     // costs it its place.
-    let has_stalled = || stalls::longest_since(released) > Duration::from_millis(250);
+    let has_stalled = || {
+        stalls::await_probes();
+        stalls::longest_since(released) > Duration::from_millis(250)
+    };
     stays("the first waiter has its entry", Duration::from_secs(2), || {
         waiters.has(&runs[0]) || has_stalled()
     });

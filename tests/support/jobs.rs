@@ -57,8 +57,12 @@ pub(crate) fn holding(server: &Server, options: &[&str]) -> Running {
 pub(crate) fn retry_if_stalled(stall: Duration, run: impl Fn() -> Outcome) -> Option<Outcome> {
     stalls::until_conclusive_or_stalled_for(stall, || {
         let started = Instant::now();
-        Some(run())
-            .filter(|outcome| outcome.code() != Some(79) || stalls::longest_since(started) < stall)
+        Some(run()).filter(|outcome| {
+            outcome.code() != Some(79) || {
+                stalls::await_probes();
+                stalls::longest_since(started) < stall
+            }
+        })
     })
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn watch() {
 }
 
 /// Waits until all stalls so far are known. A stall is recorded only when its probe has ended.
-pub(super) fn await_probes() {
+pub(crate) fn await_probes() {
     let now = Instant::now();
     while PROBED_UNTIL.lock().expect("not poisoned").values().any(|until| *until < now) {
         thread::sleep(TOLERATED);
