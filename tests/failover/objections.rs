@@ -76,12 +76,23 @@ fn a_short_lease_survives_a_hung_sentinel_while_the_others_disagree_on_a_priorit
     assert_short_lease_survives(&watched.urls(), "2s");
 }
 
+/// Asserts that the wait for the Sentinels shrinks with the lease, and that renewals succeed in spite
+/// of that wait. These are two runs, because a lease that is short enough to shorten the wait leaves
+/// a renewal only about 100 ms to spare, which a few short delays on a busy machine use up.
 pub(super) fn assert_short_lease_survives(urls: &str, connect_timeout: &str) {
-    let args =
-        ["-w", "20s", "--connect-timeout", connect_timeout, "--ttl=1s", "-k", KEY, "sleep", "2"];
-    // A renewal has about 100 ms left after its wait for the Sentinels.
-    if let Some(outcome) = retry_if_stalled(Duration::from_millis(100), || at(urls, &args).finish())
-    {
+    let run = |ttl, seconds| {
+        let patience = ["-w", "20s", "--connect-timeout", connect_timeout];
+        at(urls, &[&patience[..], &[ttl, "-k", KEY, "sleep", seconds]].concat()).finish()
+    };
+    // The wait is 125 ms. Two such waits, or one that ignores the lease, would take 250 ms.
+    stalls::assert_once_within("a run with a lease of 1 s", Duration::from_millis(250), || {
+        let began = Instant::now();
+        let outcome = run("--ttl=1s", "0");
+        outcome.check(matches!(outcome.code(), Some(0 | 79)), "a lock that was granted");
+        began
+    });
+    // A renewal has about 450 ms left after its wait for the Sentinels, and then time for a retry.
+    if let Some(outcome) = retry_if_stalled(Duration::from_millis(450), || run("--ttl=3s", "3")) {
         outcome.any_output().expect_status(0);
     }
 }
