@@ -1,12 +1,13 @@
 //! Converts a whole crontab, so that each command runs under a lock and means what it meant before.
 
+use super::command::CronCommand;
 use super::entries::{CronEntry, CrontabTool, UnexpectedUserColumn, read_entries};
 use super::hazards::{FlockFile, flock_files};
 use super::job::{self, ReasonToLeave};
-use super::keys::{JobKeys, KeyPrefix, NewKey};
+use super::keys::{JobKeys, KeyPrefix};
 use super::line::{CrontabFormat, lines_of};
 use super::simple_command::ShellOperator;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A job with one of these programs probably concerns the host on which it runs.
 const HOST_PROGRAMS: [&[u8]; 5] = [b"logrotate", b"certbot", b"df", b"ps", b"pgrep"];
@@ -58,6 +59,9 @@ pub enum Caveat {
     MisspeltMark,
     /// Another line probably has the same times and command.
     Duplicate,
+    /// A line that was already wrapped has the same command, as when a job was moved but its old
+    /// line was kept.
+    SameCommand,
     /// The keys of the lines that were already wrapped have another prefix.
     NewPrefix,
     OverwrittenBy(CrontabTool),
@@ -70,14 +74,17 @@ pub fn convert<'a>(
 ) -> Result<ConvertedCrontab<'a>, UnexpectedUserColumn> {
     let entries = read_entries(crontab, format)?;
     let mut keys = JobKeys::new(&conversion.prefix);
+    let mut old_jobs = BTreeSet::new();
     for entry in entries.iter().filter(|entry| entry.command.uses_redlock_run()) {
         keys.reserve_key_of(&entry.command);
+        old_jobs.extend(UserAndJob::of(entry, entry.command.code));
     }
     let mut converted = ConvertedCrontab::default();
     let mut remaining = entries.iter().peekable();
     for (number, line) in (1..).zip(lines_of(crontab)) {
         if let Some(entry) = remaining.next_if(|entry| entry.line == number) {
-            let (command, job) = convert_job(entry, conversion.time_limit.as_deref(), &mut keys);
+            let (command, job) =
+                convert_job(entry, conversion.time_limit.as_deref(), &mut keys, &old_jobs);
             converted.text.extend([entry.columns.head, &command].concat());
             converted.jobs.push((number, job));
         } else {
@@ -89,11 +96,23 @@ pub fn convert<'a>(
     Ok(converted)
 }
 
+/// What a wrapped line runs, whatever its times and options are.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct UserAndJob<'a>(Option<&'a [u8]>, &'a [u8]);
+
+impl<'a> UserAndJob<'a> {
+    fn of(entry: &CronEntry<'a>, wrapped: &'a [u8]) -> Option<Self> {
+        let start = wrapped.windows(4).position(|it| matches!(it, b" -- " | b" -c "))?;
+        Some(Self(entry.columns.user, &wrapped[start..]))
+    }
+}
+
 /// Returns the command to print, which is the old one unless the job has been wrapped.
 fn convert_job<'a>(
     entry: &CronEntry<'a>,
     time_limit: Option<&str>,
     keys: &mut JobKeys<'_>,
+    old_jobs: &BTreeSet<UserAndJob<'_>>,
 ) -> (Vec<u8>, JobConversion<'a>) {
     let unchanged = if entry.is_ignored {
         JobConversion::Ignored
@@ -103,7 +122,11 @@ fn convert_job<'a>(
         let key = keys.new_key(&entry.columns, &entry.command);
         match job::wrap(entry, time_limit, &key.text) {
             Ok(wrapped) => {
-                return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry, &key, keys)));
+                let is_old = UserAndJob::of(entry, CronCommand::parse(&wrapped).code)
+                    .is_some_and(|job| old_jobs.contains(&job));
+                let repetition = (key.is_numbered.then_some(Caveat::Duplicate))
+                    .or(is_old.then_some(Caveat::SameCommand));
+                return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry, repetition, keys)));
             }
             Err(reason) => JobConversion::Left(reason),
         }
@@ -112,7 +135,7 @@ fn convert_job<'a>(
 }
 
 impl<'a> WrappedJob<'a> {
-    fn of(entry: &CronEntry<'a>, key: &NewKey, keys: &JobKeys<'_>) -> Self {
+    fn of(entry: &CronEntry<'a>, repetition: Option<Caveat>, keys: &JobKeys<'_>) -> Self {
         let command = &entry.command;
         let has_unchecked_pipe =
             command.has(ShellOperator::Pipe) && command.words().all(|word| word != b"pipefail");
@@ -122,7 +145,7 @@ impl<'a> WrappedJob<'a> {
         });
         let caveats = [
             entry.mentions_mark.then_some(Caveat::MisspeltMark),
-            key.is_numbered.then_some(Caveat::Duplicate),
+            repetition,
             has_fallback.then_some(Caveat::Fallback),
             has_unchecked_pipe.then_some(Caveat::UncheckedPipe),
             command.unquoted_names().any(|name| name == b"cronic").then_some(Caveat::Cronic),

@@ -206,6 +206,7 @@ fn remarks_name_their_lines_and_leave_the_exit_code_alone() {
 #[test]
 fn remarks_name_the_slips_of_an_edit() {
     let wrapped = convert("@daily a").stdout_text();
+    let in_shell = convert("@daily b >log").stdout_text().replace("--key", "--ttl 10m --key");
     for (remark, slip, right) in [
         ("is not the mark", "@daily a # redlock-run ignore", "@daily a # ignore its errors"),
         (
@@ -214,6 +215,8 @@ fn remarks_name_the_slips_of_an_edit() {
             "@daily b # redlock-run: ignore\n@daily a",
         ),
         ("run twice", &format!("{wrapped}@daily a"), &format!("{wrapped}@hourly a")),
+        ("same command", &format!("{wrapped}@hourly a # moved"), &format!("{wrapped}@hourly a b")),
+        ("same command", &format!("@hourly b >log\n{in_shell}"), "@hourly b >log\n@daily b >log"),
         ("run twice", "@daily a\n@daily a", "@daily a\n@daily a b"),
         ("the ||", "@daily a || echo failed", "@daily cd b || exit; a"),
         (

@@ -247,6 +247,7 @@ fn cron_mails_a_tick_that_is_skipped_because_the_job_was_moved() {
     start(&["--schedule", "0 4 * * *"])
         .stderr_contains("which also counts for the tick")
         .stderr_contains("hint: that run had another --schedule")
+        .stderr_contains("if you have just moved the job")
         .expect_status(0);
     start(&["-q", "--schedule", "0 4 * * *"]).expect_status(0);
     // A line that catches up would otherwise send that mail all day.

@@ -64,7 +64,7 @@ fn summary(jobs: &[(usize, JobConversion<'_>)], conversion: &Conversion) -> Stri
     let limits = match conversion.time_limit {
         Some(_) => "",
         None => {
-            "give each job a --time-limit in front of its --key (or convert the old crontab with that option), "
+            "give each job a --time-limit in front of its --key (or repeat this conversion with that option), "
         }
     };
     Message::new(format!("{count} will now run on only one host ({})", name_lines(&lines)))
@@ -166,6 +166,10 @@ fn describe_caveat(caveat: Caveat) -> Message {
         Caveat::Duplicate => (
             "another line probably has the same job, which will then run twice",
             "look for this line's key without its last number, and delete one of the two lines unless you need both",
+        ),
+        Caveat::SameCommand => (
+            "a wrapped line has the same command, so the job will run at the times of both lines",
+            "to move that job, delete this line, and change the times and --schedule of the wrapped one",
         ),
         Caveat::Cronic => {
             ("a failure behind cronic is recorded as ok", "move cronic in front of redlock-run")
