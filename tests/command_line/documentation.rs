@@ -87,7 +87,7 @@ fn section(path: &str, heading: &str) -> String {
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
-const PROCEDURES: [(&str, &str); 11] = [
+const PROCEDURES: [(&str, &str); 12] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
@@ -98,6 +98,7 @@ const PROCEDURES: [(&str, &str); 11] = [
     ("docs/guide/cron.md", "Check the result"),
     ("docs/guide/cron.md", "Add the alert"),
     ("docs/guide/cron.md", "Change a job"),
+    ("docs/guide/recipes.md", "Report a failure in a pipeline"),
     ("docs/reference/commands.md", "Pause a daemon"),
 ];
 

@@ -102,10 +102,16 @@ fn no_host_pings_while_an_edit_is_missing_on_one() {
     let hosts = AlertedHosts::new();
     let moved = JOB.replace("0 3", "0 4");
     let added = format!("{JOB}\n{}", JOB.replace("sync", "new"));
-    let with_own_job = format!("# web2\n{JOB}\n@daily logrotate # redlock-run: ignore");
-    for edited in
-        [&moved, &added, "", &format!("#{JOB}"), &format!("{JOB} -v"), &format!("  a = 1\n{JOB}")]
-    {
+    let with_comment = format!("# web2\n\n{JOB}");
+    for edited in [
+        &moved,
+        &added,
+        "",
+        &format!("#{JOB}"),
+        &format!("{JOB} -v"),
+        &format!("  a = 1\n{JOB}"),
+        &format!("{JOB}\n@daily logrotate # redlock-run: ignore"),
+    ] {
         hosts.begin_next_tick();
         hosts.compare(JOB).expect_status(0);
         hosts.compare(edited).stdout_contains("crontabs differ").expect_status(1);
@@ -115,9 +121,22 @@ fn no_host_pings_while_an_edit_is_missing_on_one() {
 
         hosts.begin_next_tick();
         hosts.compare(JOB).expect_status(0);
-        hosts.compare(&with_own_job).expect_status(0);
+        hosts.compare(&with_comment).expect_status(0);
         assert!(hosts.pings(JOB));
     }
+}
+
+#[test]
+fn hosts_may_have_their_own_url_and_the_reference_lets_them_have_their_own_jobs() {
+    let mut hosts = AlertedHosts::new();
+    hosts.compare(JOB).expect_status(0);
+    hosts.lines = hosts.lines.replace("$(hostname)", "web2");
+    hosts.compare(JOB).expect_status(0);
+
+    let (usual, adapted) = ("grep -v", "grep -v -e '# own'");
+    assert!(page("docs/reference/check-crontab.md").contains(adapted));
+    hosts.lines = hosts.lines.replace(usual, adapted);
+    hosts.compare(&format!("{JOB}\n{} # own", JOB.replace("sync", "web2"))).expect_status(0);
 }
 
 #[test]
@@ -131,12 +150,20 @@ fn a_pause_does_not_count_as_a_difference_between_hosts() {
 }
 
 #[test]
-fn a_rerun_gets_the_arguments_that_cron_gives_although_its_tick_is_done() {
-    let (_, print_lines) = blocks(&section(GUIDE, "Change a job")).remove(0);
+fn a_rerun_gets_what_cron_gives_although_its_tick_is_done() {
+    let (_, script) = blocks(&section(GUIDE, "Change a job")).remove(0);
     let reader = Reader::new();
-    let line = r"0 3 * * * redlock-run --schedule '0 3 * * *' --key KEY -c 'echo '\''5\% 6\%'\'''";
-    reader.dir.script("crontab", line);
-    for line in [line.replace(r"\%", "%"), reader.run(&print_lines).stdout_text()] {
-        reader.run(command_of(&line)).stdout("5% 6%\n").expect_status(0);
+    reader.dir.script("rerun", &script);
+    let job =
+        r#"redlock-run --schedule '0 3 * * *' --key a-1 -c 'echo "5\% 6\% $A,$B,$C,$D" */curl'"#;
+    let crontab = format!(
+        "A=a b\n B = \"$b \"\nC='c'\nD=\n#0 3 * * * {job} old\n# 0 3 * * {job} old\n\
+         @daily redlock-run --schedule @daily --key a-12 -- false\n0 3 * * *\t{job} # note\nA=later"
+    );
+    reader.dir.script("crontab", &crontab);
+    reader.run(job).any_output().expect_status(0);
+    reader.run("cd bin; bash ../rerun a-1").stdout("5% 6% a b,$b ,c, bin/curl\n").expect_status(0);
+    for key in ["a", "''"] {
+        reader.run(&format!("bash rerun {key}")).stderr_contains("has the key").expect_status(1);
     }
 }
