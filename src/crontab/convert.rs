@@ -1,6 +1,5 @@
 //! Converts a whole crontab, so that each command runs under a lock and means what it meant before.
 
-use super::command::CronCommand;
 use super::entries::{CronEntry, CrontabTool, UnexpectedUserColumn, read_entries};
 use super::hazards::{FlockFile, flock_files};
 use super::job::{self, ReasonToLeave};
@@ -77,7 +76,7 @@ pub fn convert<'a>(
     let mut old_jobs = BTreeSet::new();
     for entry in entries.iter().filter(|entry| entry.command.uses_redlock_run()) {
         keys.reserve_key_of(&entry.command);
-        old_jobs.extend(UserAndJob::of(entry, entry.command.code));
+        old_jobs.extend(UserAndJob::of(entry, entry.columns.command));
     }
     let mut converted = ConvertedCrontab::default();
     let mut remaining = entries.iter().peekable();
@@ -98,12 +97,17 @@ pub fn convert<'a>(
 
 /// What a wrapped line runs, whatever its times and options are.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct UserAndJob<'a>(Option<&'a [u8]>, &'a [u8]);
+struct UserAndJob<'a> {
+    user: Option<&'a [u8]>,
+    job: &'a [u8],
+}
 
 impl<'a> UserAndJob<'a> {
+    /// `wrapped` is the entry's command as the converter writes it, with any comment.
     fn of(entry: &CronEntry<'a>, wrapped: &'a [u8]) -> Option<Self> {
-        let start = wrapped.windows(4).position(|it| matches!(it, b" -- " | b" -c "))?;
-        Some(Self(entry.columns.user, &wrapped[start..]))
+        let code = wrapped.strip_suffix(entry.command.tail)?.trim_ascii_end();
+        let start = code.windows(4).position(|it| matches!(it, b" -- " | b" -c "))?;
+        Some(Self { user: entry.columns.user, job: &code[start..] })
     }
 }
 
@@ -122,8 +126,8 @@ fn convert_job<'a>(
         let key = keys.new_key(&entry.columns, &entry.command);
         match job::wrap(entry, time_limit, &key.text) {
             Ok(wrapped) => {
-                let is_old = UserAndJob::of(entry, CronCommand::parse(&wrapped).code)
-                    .is_some_and(|job| old_jobs.contains(&job));
+                let is_old =
+                    UserAndJob::of(entry, &wrapped).is_some_and(|job| old_jobs.contains(&job));
                 let repetition = (key.is_numbered.then_some(Caveat::Duplicate))
                     .or(is_old.then_some(Caveat::SameCommand));
                 return (wrapped, JobConversion::Wrapped(WrappedJob::of(entry, repetition, keys)));

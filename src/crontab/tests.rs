@@ -174,6 +174,15 @@ fn the_mark_applies_to_its_own_line_or_to_the_one_directly_below() {
 }
 
 #[test]
+fn a_wrapped_command_is_the_same_job_only_for_the_same_user() {
+    for (user, caveat) in [("shop", Some(Caveat::SameCommand)), ("root", None)] {
+        let crontab = format!("@daily shop redlock-run -k p-a -- a # old\n@hourly {user} a # new");
+        let JobConversion::Wrapped(job) = converted(&crontab, System).1 else { panic!("{user}") };
+        assert_eq!(job.caveats, Vec::from_iter(caveat), "{user}");
+    }
+}
+
+#[test]
 fn a_job_that_deserves_a_second_look_has_a_caveat() {
     let by = |tool| Some(Caveat::OverwrittenBy(tool));
     for (crontab, caveat) in [

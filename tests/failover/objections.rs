@@ -81,8 +81,8 @@ fn a_short_lease_survives_a_hung_sentinel_while_the_others_disagree_on_a_priorit
 /// a renewal only about 100 ms to spare, which a few short delays on a busy machine use up.
 pub(super) fn assert_short_lease_survives(urls: &str, connect_timeout: &str) {
     let run = |ttl, seconds| {
-        let patience = ["-w", "20s", "--connect-timeout", connect_timeout];
-        at(urls, &[&patience[..], &[ttl, "-k", KEY, "sleep", seconds]].concat()).finish()
+        let timeouts = ["-w", "20s", "--connect-timeout", connect_timeout];
+        at(urls, &[&timeouts[..], &[ttl, "-k", KEY, "sleep", seconds]].concat()).finish()
     };
     // The wait is 125 ms. Two such waits, or one that ignores the lease, would take 250 ms.
     stalls::assert_once_within("a run with a lease of 1 s", Duration::from_millis(250), || {

@@ -136,7 +136,10 @@ fn hosts_may_have_their_own_url_and_the_reference_lets_them_have_their_own_jobs(
     let (usual, adapted) = ("grep -v", "grep -v -e '# own'");
     assert!(page("docs/reference/check-crontab.md").contains(adapted));
     hosts.lines = hosts.lines.replace(usual, adapted);
-    hosts.compare(&format!("{JOB}\n{} # own", JOB.replace("sync", "web2"))).expect_status(0);
+    let own_job = JOB.replace("sync", "web2");
+    let jobs = format!("{JOB}\n{own_job} # own\n@daily logrotate # redlock-run: ignore # own");
+    hosts.compare(&jobs).expect_status(0);
+    assert!(hosts.pings(&jobs));
 }
 
 #[test]
