@@ -47,7 +47,7 @@ fn an_unnamed_sentinel_can_object_while_a_named_one_hangs() {
 fn a_short_lease_survives_a_hung_sentinel_with_a_long_connect_timeout() {
     let watched = with_replica_of_priority_0(3);
     watched.stop_sentinel(0);
-    assert_short_lease_survives(&watched.urls(), "5s");
+    assert_short_lease_survives(&watched.urls());
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_short_lease_survives_a_named_and_an_unnamed_sentinel_that_hang() {
     let watched = with_replica_of_priority_0(4);
     watched.stop_sentinel(0);
     watched.stop_sentinel(3);
-    assert_short_lease_survives(&watched.urls_of(0..3), "2s");
+    assert_short_lease_survives(&watched.urls_of(0..3));
 }
 
 /// One objection is final, so the hung Sentinel's answer could not exempt the replica.
@@ -73,15 +73,16 @@ fn a_short_lease_survives_a_hung_sentinel_while_the_others_disagree_on_a_priorit
     raise_priority(&watched);
     wait_for_priority(&watched.sentinels[0], &watched.servers[2], "1");
     watched.stop_sentinel(2);
-    assert_short_lease_survives(&watched.urls(), "2s");
+    assert_short_lease_survives(&watched.urls());
 }
 
 /// Asserts that the wait for the Sentinels shrinks with the lease, and that renewals succeed in spite
 /// of that wait. These are two runs, because a lease that is short enough to shorten the wait leaves
 /// a renewal only about 100 ms to spare, which a few short delays on a busy machine use up.
-pub(super) fn assert_short_lease_survives(urls: &str, connect_timeout: &str) {
+pub(super) fn assert_short_lease_survives(urls: &str) {
     let run = |ttl, seconds| {
-        let timeouts = ["-w", "20s", "--connect-timeout", connect_timeout];
+        // The timeouts are long, so that no job survives if a renewal waits for one of them.
+        let timeouts = ["--wait=20s", "--connect-timeout=10s", "--command-timeout=5s"];
         at(urls, &[&timeouts[..], &[ttl, "-k", KEY, "sleep", seconds]].concat()).finish()
     };
     // The wait is 125 ms. Two such waits, or one that ignores the lease, would take 250 ms.

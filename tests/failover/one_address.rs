@@ -56,7 +56,7 @@ fn a_running_job_keeps_no_connection_to_a_sentinel() {
 fn a_peer_that_hangs_ends_no_job_and_delays_no_run_once_it_is_listed_as_down() {
     let watched = SentinelGroup::start(0, None, None);
     watched.stop_sentinel(2);
-    assert_short_lease_survives(&watched.urls_of(0..1), "2s");
+    assert_short_lease_survives(&watched.urls_of(0..1));
     wait_until("the others miss it", SOON, || {
         watched.sentinels[..2].iter().all(|it| it.misses_peers(1))
     });
