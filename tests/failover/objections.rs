@@ -9,7 +9,7 @@ use crate::support::jobs::{KEY, retry_if_stalled};
 use crate::support::sentinels::{MASTER, STALL_THAT_HIDES_A_SENTINEL, Sentinel, SentinelGroup, at};
 use crate::support::server::has;
 use crate::support::wait::SOON;
-use crate::support::{Server, stalls, wait_until};
+use crate::support::{JobDir, Server, stalls, wait_until};
 
 #[test]
 fn a_failover_to_a_new_replica_loses_no_lock() {
@@ -83,17 +83,24 @@ pub(super) fn assert_short_lease_survives(urls: &str) {
     let run = |ttl, seconds| {
         // The timeouts are long, so that no job survives if a renewal waits for one of them.
         let timeouts = ["--wait=20s", "--connect-timeout=10s", "--command-timeout=5s"];
-        at(urls, &[&timeouts[..], &[ttl, "-k", KEY, "sleep", seconds]].concat()).finish()
+        at(urls, &[&timeouts[..], &[ttl, "-k", KEY, "sleep", seconds]].concat())
     };
-    // The wait is 125 ms. Two such waits, or one that ignores the lease, would take 250 ms.
-    stalls::assert_once_within("a run with a lease of 1 s", Duration::from_millis(250), || {
-        let began = Instant::now();
-        let outcome = run("--ttl=1s", "0");
+    // The wait is 125 ms. Two such waits, or one that ignores the lease, would take 250 ms. A busy
+    // machine can only lengthen a look-up, so a single short one is proof.
+    wait_until("a look-up takes less than 250 ms", SOON, || {
+        let dir = JobDir::new();
+        let logged = run("--ttl=1s", "0").env("REDLOCK_RUN_DEBUG_LOG", dir.path().join("log"));
+        let outcome = logged.finish();
         outcome.check(matches!(outcome.code(), Some(0 | 79)), "a lock that was granted");
-        began
+        let log = dir.read("log");
+        let took =
+            log.lines().find_map(|line| line.split_once("the lookup took ")).expect("a line").1;
+        took.strip_suffix("ms").is_some_and(|ms| ms.parse().is_ok_and(|ms: u32| ms < 250))
     });
     // A renewal has about 450 ms left after its wait for the Sentinels, and then time for a retry.
-    if let Some(outcome) = retry_if_stalled(Duration::from_millis(450), || run("--ttl=3s", "3")) {
+    if let Some(outcome) =
+        retry_if_stalled(Duration::from_millis(450), || run("--ttl=3s", "3").finish())
+    {
         outcome.any_output().expect_status(0);
     }
 }
