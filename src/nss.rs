@@ -6,8 +6,10 @@
 //! (`*.local`, `*.localhost`, LDAP) are resolved by the system's getent(1), which can load modules
 //! safely.
 
+use nix::unistd::{Uid, User};
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 /// The timeout for getent(1), in seconds. A connection attempt may time out before getent has
@@ -28,36 +30,73 @@ pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
     if others.is_empty() { found } else { Ok(others.iter().map(|ip| (*ip, port).into()).collect()) }
 }
 
-/// Resolves `host` with `getent ahosts`. Returns no addresses if getent is not installed.
+/// Resolves `host` with `getent ahosts`.
 fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
-    if host.starts_with('-') {
-        return Vec::new();
-    }
-    // Run getent under timeout(1), which kills it if it hangs. We cannot safely kill getent
-    // ourselves: the code that supervises the job reaps all child processes, so getent's pid may
-    // already have been reused.
-    let mut command = Command::new("timeout");
-    command.args(["-s", "KILL", GETENT_TIMEOUT_SECONDS, "getent", "ahosts", host]);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let Ok(mut getent) = command.spawn() else { return Vec::new() };
-    let mut answer = Vec::new();
-    if let Some(stdout) = getent.stdout.take() {
-        let _ = stdout.take(MAX_GETENT_OUTPUT_BYTES).read_to_end(&mut answer);
-    }
-    let _ = getent.wait();
     // getent prints lines such as `127.0.0.1  STREAM web1`. It repeats each address for the other
     // kinds of sockets, so the duplicates are removed.
-    let answer = String::from_utf8_lossy(&answer);
+    let answer = getent("ahosts", host);
     let mut addresses: Vec<_> =
         answer.lines().filter_map(|line| line.split(' ').next()?.parse().ok()).collect();
     addresses.dedup();
     addresses
 }
 
-/// Looks up the name of the user `uid`.
-pub(crate) fn look_up_user_name(uid: nix::unistd::Uid) -> Option<String> {
+/// Returns what getent(1) prints about `name`, which is nothing if getent is not installed.
+fn getent(database: &str, name: &str) -> String {
+    if name.starts_with('-') {
+        return String::new();
+    }
+    // Run getent under timeout(1), which kills it if it hangs. We cannot safely kill getent
+    // ourselves: the code that supervises the job reaps all child processes, so getent's pid may
+    // already have been reused.
+    let mut command = Command::new("timeout");
+    command.args(["-s", "KILL", GETENT_TIMEOUT_SECONDS, "getent", database, name]);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let Ok(mut getent) = command.spawn() else { return String::new() };
+    let mut answer = Vec::new();
+    if let Some(stdout) = getent.stdout.take() {
+        let _ = stdout.take(MAX_GETENT_OUTPUT_BYTES).read_to_end(&mut answer);
+    }
+    let _ = getent.wait();
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
+/// Looks up the name of the user `uid`, without starting getent(1).
+pub(crate) fn look_up_user_name(uid: Uid) -> Option<String> {
     restrict_to_built_in_sources();
-    nix::unistd::User::from_uid(uid).ok().flatten().map(|user| user.name)
+    User::from_uid(uid).ok().flatten().map(|user| user.name)
+}
+
+/// A user's entry in the password database.
+pub(crate) struct Account {
+    pub(crate) name: String,
+    pub(crate) uid: Uid,
+    pub(crate) home: PathBuf,
+}
+
+impl Account {
+    pub(crate) fn with_uid(uid: Uid) -> Option<Self> {
+        Self::look_up(|| User::from_uid(uid), &uid.to_string())
+    }
+
+    pub(crate) fn with_name(name: &str) -> Option<Self> {
+        Self::look_up(|| User::from_name(name), name)
+    }
+
+    /// Asks getent(1) for `name_or_uid` if the C library does not find the user.
+    fn look_up(
+        ask_libc: impl Fn() -> nix::Result<Option<User>>,
+        name_or_uid: &str,
+    ) -> Option<Self> {
+        restrict_to_built_in_sources();
+        if let Ok(Some(user)) = ask_libc() {
+            return Some(Self { name: user.name, uid: user.uid, home: user.dir });
+        }
+        let answer = getent("passwd", name_or_uid);
+        let fields: Vec<_> = answer.lines().next()?.split(':').collect();
+        let [name, _, uid, _, _, home, _] = fields[..] else { return None };
+        Some(Self { name: name.into(), uid: Uid::from_raw(uid.parse().ok()?), home: home.into() })
+    }
 }
 
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]

@@ -1,7 +1,7 @@
 //! Guesses what an unknown option may have meant. It is better to make no guess than a far-fetched
 //! one.
 
-use super::{is_subcommand, words_before_double_dash};
+use super::{is_subcommand, visible_arguments, words_before_double_dash};
 use clap::Command;
 use std::ffi::OsString;
 
@@ -70,8 +70,8 @@ pub(super) fn unknown_option_hint(option: &str, words: &[OsString]) -> String {
 fn hint_for_forced_run(words: &[OsString]) -> Option<&'static str> {
     words_before_double_dash(words).iter().find_map(|word| {
         match word.to_str()?.split('=').next()? {
-            "--schedule" => Some("to run the job again, leave --schedule out"),
-            "--once-per" => Some("to run the job again, leave --once-per out"),
+            "--schedule" => Some("to run the job again, leave --schedule out; for a job in a crontab, use redlock-run rerun KEY"),
+            "--once-per" => Some("to run the job again, leave --once-per out; for a job in a crontab, use redlock-run rerun KEY"),
             "--newest" => Some("to run an older version, leave --newest out"),
             _ => None,
         }
@@ -104,7 +104,7 @@ fn spelling_hint(name: &str, command: &Command) -> Option<String> {
         name.len() > 2 && long.starts_with(name)
             || edit_distance(long) <= (name.len() / 4).clamp(1, 2)
     };
-    let longs = command.get_arguments().filter_map(clap::Arg::get_long).chain(["help"]);
+    let longs = visible_arguments(command).filter_map(clap::Arg::get_long).chain(["help"]);
     longs
         .filter(is_near)
         .min_by_key(|long| edit_distance(long))
@@ -117,8 +117,9 @@ fn hint_for_misplaced_option(
     subcommand: Option<&Command>,
     all: &Command,
 ) -> Option<String> {
-    let has_option =
-        |command: &&Command| command.get_arguments().any(|option| option.get_long() == Some(name));
+    let has_option = |command: &&Command| {
+        visible_arguments(command).any(|option| option.get_long() == Some(name))
+    };
     let owner =
         if has_option(&all) { "a run" } else { all.get_subcommands().find(has_option)?.get_name() };
     Some(format!(

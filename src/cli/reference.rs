@@ -31,7 +31,7 @@ pub fn help_of_run_arguments() -> Vec<ArgumentHelp> {
     let mut command = super::run_clap_command();
     // Building the command makes clap add `--help` and `--version` to its arguments.
     command.build();
-    command.get_arguments().map(help_of_argument).collect()
+    super::visible_arguments(&command).map(help_of_argument).collect()
 }
 
 pub fn help_of_all_subcommands() -> Vec<SubcommandHelp> {

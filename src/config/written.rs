@@ -6,20 +6,42 @@ use super::run::{
     check_shared_conflicts, check_standby_conflicts, command_words, parse_conflict_exit_code,
     parse_newest, parse_signal, parse_time_limit, parse_verbosity,
 };
-use super::server::check_server_options;
+use super::server::{check_server_options, parse_timeouts};
 use super::ticks::{TickOption, check_splay_fits_period, invalid_schedule_error};
 use super::ttl::parse_ttl_option;
 use super::values::{Result, parse_optional_duration};
-use crate::cli::{RunArgs, check_written_run_is_complete, parse_written_run};
+use crate::cli::{RunArgs, ServerArgs, check_written_run_is_complete, parse_written_run};
 use crate::crontab::{Obstacle, OtherHosts, WrittenCall, WrittenJob, WrittenRun, has_expansion};
+use crate::escape::quote;
+use crate::exit_status::{UserError, config_error};
+use crate::key::{Key, KeyError};
 use crate::lock::WaitLimit;
+use crate::secrets::is_redis_url;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
 
 /// Reads the words behind `redlock-run`, in which the shell has not expanded any variable.
 pub fn read_written_call(words: &[Vec<u8>]) -> WrittenCall {
-    read_call(&words_for_parser(words)).unwrap_or_else(WrittenCall::Refused)
+    let words = words_for_parser(words);
+    read_call(&words).unwrap_or_else(|error| WrittenCall::Refused(without_values(error, &words)))
+}
+
+/// Removes the options' values from `error`. An option that lacks its value takes the first word of
+/// the job, which may be secret, as in `--time-limit PGPASSWORD=x psql`.
+fn without_values(mut error: UserError, words: &[OsString]) -> UserError {
+    for value in words.iter().map(|word| value_in(word.as_bytes())) {
+        error.message.fact = error.message.fact.replace(&format!(" {}", quote(value)), "");
+    }
+    error
+}
+
+/// Returns the part of `word` that can be an option's value.
+fn value_in(word: &[u8]) -> &[u8] {
+    match word {
+        [b'-', b'-', ..] => word.splitn(2, |byte| *byte == b'=').nth(1).unwrap_or_default(),
+        [b'-', _, b'=', value @ ..] | [b'-', _, value @ ..] | value => value,
+    }
 }
 
 fn read_call(words: &[OsString]) -> Result<WrittenCall> {
@@ -37,19 +59,23 @@ fn read_call(words: &[OsString]) -> Result<WrittenCall> {
         Some(code) => WrittenJob::Code(code.into_vec()),
         None => WrittenJob::LastWords(args.command.len()),
     };
-    Ok(WrittenCall::Run(WrittenRun { key, urls, other_hosts, is_dry_run: args.dry_run, job }))
+    let (is_dry_run, is_rerun) = (args.dry_run, args.rerun);
+    Ok(WrittenCall::Run(WrittenRun { key, urls, other_hosts, is_dry_run, is_rerun, job }))
 }
 
 fn is_variable(value: impl AsRef<OsStr>) -> bool {
     has_expansion(value.as_ref().as_bytes())
 }
 
-/// Replaces a variable in `--on-lost`, which is the only value that the parser itself checks.
+/// Replaces a variable in `--on-lost`, which is the only value that the parser itself checks. Also
+/// replaces an invalid value there, because the parser does not show it as [`without_values`] expects.
 fn words_for_parser(words: &[Vec<u8>]) -> Vec<OsString> {
     let previous = std::iter::once(&[][..]).chain(words.iter().map(Vec::as_slice));
     let replaced = words.iter().zip(previous).map(|(word, previous)| {
         if has_expansion(word) && previous == b"--on-lost" {
             "stop".into()
+        } else if previous == b"--on-lost" && !matches!(&word[..], b"stop" | b"warn") {
+            "?".into()
         } else if has_expansion(word) && word.starts_with(b"--on-lost=") {
             "--on-lost=stop".into()
         } else {
@@ -98,7 +124,7 @@ fn replace_variables_by_valid_values(args: &mut RunArgs) {
 }
 
 fn check_values(args: &RunArgs) -> Result<()> {
-    parse_key(args.key.as_deref())?;
+    check_key(args.key.as_deref().unwrap_or_default())?;
     command_words(args)?;
     parse_verbosity(&args.output)?;
     check_standby_conflicts(args)?;
@@ -113,7 +139,27 @@ fn check_values(args: &RunArgs) -> Result<()> {
     if let Some(token) = args.token.as_ref().filter(|token| !is_variable(token)) {
         parse_tokens_of_acquire(token)?;
     }
-    check_server_options(&args.server)
+    parse_timeouts(&args.server)?;
+    check_server_options(&args.server).map_err(|error| without_address(error, &args.server))
+}
+
+/// Unlike a run, this does not name the lock that a reserved key belongs to, which is most of the key.
+fn check_key(key: &OsStr) -> Result<()> {
+    if let Err(KeyError::Reserved { suffix, .. }) = Key::new(key.as_bytes().to_vec()) {
+        let fact = format!("--key: keys that end in '{suffix}' belong to another lock");
+        return Err(config_error(fact).hint("choose another name"));
+    }
+    parse_key(Some(key)).map(drop)
+}
+
+/// An error about an address may show parts of it, so it is kept only if all addresses are URLs of
+/// Redis. Anything else may be a word of the job.
+fn without_address(error: UserError, server: &ServerArgs) -> UserError {
+    if server.url.iter().chain(&server.sentinel).all(|address| is_redis_url(address.as_bytes())) {
+        return error;
+    }
+    config_error("--url or --sentinel is invalid, or does not fit the other options for Redis")
+        .hint("to see why, run the line's redlock-run with --dry-run")
 }
 
 fn what_other_hosts_do(args: &RunArgs) -> Result<OtherHosts> {
@@ -130,8 +176,12 @@ fn what_other_hosts_do(args: &RunArgs) -> Result<OtherHosts> {
             check_splay_fits_period(splay, period)?;
             OtherHosts::SkipPeriod
         }
-        None if matches!(wait, WaitLimit::Once) || args.standby || args.shared => {
-            OtherHosts::DoNotQueue
+        None if args.standby || args.shared => OtherHosts::DoNotQueue,
+        None if matches!(wait, WaitLimit::Once) => {
+            match parse_conflict_exit_code(args.conflict_exit_code.as_deref())? {
+                0 => OtherHosts::DoNotQueue,
+                _ => OtherHosts::GiveUp,
+            }
         }
         None => OtherHosts::TakeTurns,
     })

@@ -54,6 +54,8 @@ impl<'a> CronCommand<'a> {
                 } else {
                     redirection = None;
                     let next = SimpleCommand { follows: Some(operator), parts: Vec::new() };
+                    // The spare room would be most of the memory for a file of short commands.
+                    current.parts.shrink_to_fit();
                     simple_commands.push(std::mem::replace(&mut current, next));
                 }
                 length
@@ -63,6 +65,11 @@ impl<'a> CronCommand<'a> {
         }
         simple_commands.push(current);
         Self { code, tail, quoting, simple_commands, operators }
+    }
+
+    /// Whether the code has `byte` outside all quotes.
+    pub(super) fn has_unquoted(&self, byte: u8) -> bool {
+        self.code.iter().zip(&self.quoting).any(|(it, how)| *it == byte && *how == Quoting::Bare)
     }
 
     /// Behind a launcher, any path to redlock-run counts if an option follows it.

@@ -95,6 +95,13 @@ pub fn convert<'a>(
     Ok(converted)
 }
 
+/// Returns why a conversion leaves the job as it is, even with the shortest `--name`.
+pub(super) fn reason_to_leave(entry: &CronEntry<'_>) -> Option<ReasonToLeave> {
+    let prefix = KeyPrefix::of_name("a").expect("a valid name");
+    let key = JobKeys::new(&prefix).new_key(&entry.columns, &entry.command);
+    job::wrap(entry, None, &key.text).err()
+}
+
 /// What a wrapped line runs, whatever its times and options are.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct UserAndJob<'a> {

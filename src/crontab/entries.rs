@@ -10,6 +10,8 @@ pub const IGNORE_MARK: &str = "# redlock-run: ignore";
 /// The default shell of cron, and the only shell of our `-c`.
 pub(super) const DEFAULT_SHELL: &[u8] = b"/bin/sh";
 
+pub(super) const DEFAULT_PATH: &[u8] = b"/usr/bin:/bin";
+
 /// Common users after which no program is named.
 const KNOWN_USERS: [&str; 5] = ["root", "www-data", "nobody", "ubuntu", "ec2-user"];
 
@@ -38,7 +40,7 @@ pub(super) struct CronVariables<'a> {
 
 impl<'a> CronVariables<'a> {
     const DEFAULT: Self =
-        Self { shell: DEFAULT_SHELL, path: b"/usr/bin:/bin", zone: None, assignments: 0 };
+        Self { shell: DEFAULT_SHELL, path: DEFAULT_PATH, zone: None, assignments: 0 };
 
     fn set(&mut self, name: &[u8], value: &'a [u8]) {
         self.assignments += 1;
@@ -67,52 +69,76 @@ pub struct UnexpectedUserColumn {
     pub user: &'static str,
 }
 
+/// Like [`entries_of`], but fails if `format` seems to be the wrong one.
 pub(super) fn read_entries(
     crontab: &[u8],
     format: CrontabFormat,
 ) -> Result<Vec<CronEntry<'_>>, UnexpectedUserColumn> {
-    let mut entries = Vec::new();
-    let mut variables = CronVariables::DEFAULT;
-    let mut tool = None;
-    let mut line_above: &[u8] = b"";
-    for (line, text) in (1..).zip(lines_of(crontab)) {
-        match CrontabLine::parse(text, format) {
-            CrontabLine::CommentOrEmpty => tool = tool_below_comment(text, tool),
-            CrontabLine::Variable { name, value } => variables.set(name, value),
-            CrontabLine::Job(columns) => {
-                let command = CronCommand::parse(columns.command);
-                let is_ignored = is_mark(line_above) || has_trailing_mark(&command);
-                if format == CrontabFormat::User && !is_ignored {
-                    refuse_user_as_program(line, &command)?;
-                }
-                let mentions_mark = [line_above, command.tail].into_iter().any(resembles_mark);
-                let is_of_django = contains(command.tail, "django-cronjobs");
-                let written_by = is_of_django.then_some(CrontabTool::DjangoCrontab).or(tool);
-                entries.push(CronEntry {
-                    line,
-                    columns,
-                    command,
-                    variables,
-                    is_ignored,
-                    mentions_mark,
-                    written_by,
-                });
-                // Only whenever has one comment for a block of jobs.
-                tool = tool.filter(|tool| *tool == CrontabTool::Whenever);
-            }
+    let entries = entries_of(crontab, format).map(|entry| {
+        if format == CrontabFormat::User && !entry.is_ignored {
+            refuse_user_as_program(&entry)?;
         }
-        line_above = text;
-    }
-    Ok(entries)
+        Ok(entry)
+    });
+    entries.collect()
 }
 
-fn refuse_user_as_program(
-    line: usize,
-    command: &CronCommand<'_>,
-) -> Result<(), UnexpectedUserColumn> {
-    let program = command.leading_program();
+pub(super) fn entries_of(
+    crontab: &[u8],
+    format: CrontabFormat,
+) -> impl Iterator<Item = CronEntry<'_>> {
+    let mut above = LinesAbove { last: b"", variables: CronVariables::DEFAULT, tool: None };
+    (1..).zip(lines_of(crontab)).filter_map(move |(line, text)| above.read(line, text, format))
+}
+
+/// What the lines that have been read so far mean for the next job.
+struct LinesAbove<'a> {
+    last: &'a [u8],
+    variables: CronVariables<'a>,
+    tool: Option<CrontabTool>,
+}
+
+impl<'a> LinesAbove<'a> {
+    /// Reads the next line, and returns its job if it has one.
+    fn read(
+        &mut self,
+        line: usize,
+        text: &'a [u8],
+        format: CrontabFormat,
+    ) -> Option<CronEntry<'a>> {
+        let mut entry = None;
+        match CrontabLine::parse(text, format) {
+            CrontabLine::CommentOrEmpty => self.tool = tool_below_comment(text, self.tool),
+            CrontabLine::Variable { name, value } => self.variables.set(name, value),
+            CrontabLine::Job(columns) => {
+                entry = Some(self.entry(line, columns));
+                // Only whenever has one comment for a block of jobs.
+                self.tool.take_if(|tool| *tool != CrontabTool::Whenever);
+            }
+        }
+        self.last = text;
+        entry
+    }
+
+    fn entry(&self, line: usize, columns: JobColumns<'a>) -> CronEntry<'a> {
+        let command = CronCommand::parse(columns.command);
+        let is_of_django = contains(command.tail, "django-cronjobs");
+        CronEntry {
+            line,
+            columns,
+            variables: self.variables,
+            is_ignored: is_mark(self.last) || has_trailing_mark(&command),
+            mentions_mark: [self.last, command.tail].into_iter().any(resembles_mark),
+            written_by: is_of_django.then_some(CrontabTool::DjangoCrontab).or(self.tool),
+            command,
+        }
+    }
+}
+
+fn refuse_user_as_program(entry: &CronEntry<'_>) -> Result<(), UnexpectedUserColumn> {
+    let program = entry.command.leading_program();
     let user = KNOWN_USERS.into_iter().find(|user| program == Some(user.as_bytes()));
-    user.map_or(Ok(()), |user| Err(UnexpectedUserColumn { line, user }))
+    user.map_or(Ok(()), |user| Err(UnexpectedUserColumn { line: entry.line, user }))
 }
 
 fn tool_below_comment(comment: &[u8], above: Option<CrontabTool>) -> Option<CrontabTool> {

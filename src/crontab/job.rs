@@ -71,7 +71,7 @@ pub(super) fn passes_every_cron(text: &str) -> bool {
 }
 
 /// Fails if the job's line needs a person's decision, whatever its key and its options would be.
-pub(super) fn check_convertible(entry: &CronEntry<'_>) -> Result<(), ReasonToLeave> {
+fn check_convertible(entry: &CronEntry<'_>) -> Result<(), ReasonToLeave> {
     check_columns(&entry.columns)?;
     check_command(&entry.command, &entry.variables)
 }

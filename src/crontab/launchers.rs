@@ -89,6 +89,8 @@ fn launched_command(words: &[Argument]) -> Option<&[Argument]> {
 pub(super) struct ShellScript {
     pub(super) shell: Argument,
     pub(super) code: Argument,
+    /// Further words follow the code. The shell puts them into `$0`, `$1` and so on.
+    pub(super) has_arguments: bool,
 }
 
 impl ShellScript {
@@ -100,7 +102,11 @@ impl ShellScript {
         let has_c = rest[..rest.len() - operands.len()]
             .iter()
             .any(|word| word.starts_with(b"-") && !word.starts_with(b"--") && word.contains(&b'c'));
-        has_c.then(|| Self { shell: shell.clone(), code: code.clone() })
+        has_c.then(|| Self {
+            shell: shell.clone(),
+            code: code.clone(),
+            has_arguments: operands.len() > 1,
+        })
     }
 
     /// Like [`Self::started_by`], but any words may stand in front of the shell.
@@ -110,6 +116,15 @@ impl ShellScript {
 
     pub(super) fn command(&self) -> CronCommand<'_> {
         CronCommand::parse(&self.code)
+    }
+
+    /// Whether words follow the code, although it has none of `$0` to `$9`, `$@` and `$*`.
+    pub(super) fn has_unused_arguments(&self) -> bool {
+        let mut variables = self.code.split(|byte| *byte == b'$').skip(1);
+        let is_argument = |name: &[u8]| {
+            matches!(name.strip_prefix(b"{").unwrap_or(name), [b'0'..=b'9' | b'@' | b'*', ..])
+        };
+        self.has_arguments && !variables.any(is_argument)
     }
 }
 

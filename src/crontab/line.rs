@@ -25,7 +25,7 @@ pub(super) enum CrontabLine<'a> {
     Job(JobColumns<'a>),
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JobColumns<'a> {
     /// All that stands in front of the command, with its spacing.
     pub(super) head: &'a [u8],
@@ -36,16 +36,23 @@ pub(super) struct JobColumns<'a> {
     pub(super) command: &'a [u8],
 }
 
-/// Returns the lines of `text` without their line ends. A byte order mark is dropped from each
-/// line, because crontabs are often concatenated.
-pub(super) fn lines_of(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Returns the lines of `text` without their line ends and byte order marks.
+pub fn lines_of(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    lines_as_saved(text).map(repaired_line)
+}
+
+/// Returns the lines of `text` with their line ends.
+pub(super) fn lines_as_saved(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
-    text.split_inclusive(move |byte| *byte == line_end).map(|mut line| {
-        while let [0xef, 0xbb, 0xbf, rest @ ..] | [rest @ .., b'\r' | b'\n'] = line {
-            line = rest;
-        }
-        line
-    })
+    text.split_inclusive(move |byte| *byte == line_end)
+}
+
+/// Any line may begin with a byte order mark, because crontabs are often concatenated.
+pub(super) fn repaired_line(mut line: &[u8]) -> &[u8] {
+    while let [0xef, 0xbb, 0xbf, rest @ ..] | [rest @ .., b'\r' | b'\n'] = line {
+        line = rest;
+    }
+    line
 }
 
 impl<'a> CrontabLine<'a> {

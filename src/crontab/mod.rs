@@ -1,8 +1,10 @@
-//! Converts a crontab, so that the whole command of each job runs under a lock, and checks that it
-//! has stayed so. Nothing here does I/O, so the result is the same on every host.
+//! Converts a crontab, so that the whole command of each job runs under a lock, checks that it has
+//! stayed so, and finds a job's line for a rerun. Nothing here does I/O, so the result is the same
+//! on every host.
 //!
 //! | file | |
 //! |---|---|
+//! | `rerun`, `environment` | the command that `rerun` starts; the variables that cron gives it |
 //! | `check/` | the rules of `check-crontab` |
 //! | `convert` | the conversion of a whole crontab |
 //! | `keys`, `name` | the key of each job; the job's name within that key |
@@ -20,6 +22,7 @@ mod check;
 mod command;
 mod convert;
 mod entries;
+mod environment;
 mod hazards;
 mod job;
 mod keys;
@@ -27,19 +30,22 @@ mod launchers;
 mod line;
 mod name;
 mod quoting;
+mod rerun;
 mod simple_command;
 #[cfg(test)]
 mod tests;
 
 pub use check::{
-    CheckedCrontab, LineDoubt, LineFinding, Obstacle, OtherHosts, OutsidePart, WrittenCall,
-    WrittenJob, WrittenRun, check,
+    CheckedCrontab, FileFlaw, LineDoubt, LineFinding, Obstacle, OtherHosts, OutsidePart,
+    WrittenCall, WrittenJob, WrittenRun, check,
 };
 pub use convert::{Caveat, Conversion, ConvertedCrontab, JobConversion, WrappedJob, convert};
 pub use entries::{CrontabTool, IGNORE_MARK, UnexpectedUserColumn};
+pub use environment::CronEnvironment;
 pub use hazards::LockEscape;
 pub use job::{MAX_CRON_COMMAND_BYTES, ReasonToLeave};
 pub use keys::{KeyPrefix, PrefixError};
 pub use launchers::is_shell;
-pub use line::CrontabFormat;
+pub use line::{CrontabFormat, lines_of};
 pub use quoting::has_expansion;
+pub use rerun::{RerunObstacle, ScheduledLine, lines_with_key};

@@ -1,4 +1,4 @@
-//! The subcommands, one module each, except that `crontab` has two. They share `lookup`, which
+//! The subcommands, one module each, except that `crontab` has three. They share `lookup`, which
 //! finds and reads locks, `redis_access` and `stdout`.
 
 mod acquire;
@@ -45,6 +45,7 @@ fn dispatch(subcommand: &Subcommand) -> Result<ProgramExit> {
         Subcommand::Forget(args) => forget::forget(args),
         Subcommand::ConvertCrontab(args) => crontab::convert_crontab(args),
         Subcommand::CheckCrontab(args) => crontab::check_crontab(args),
+        Subcommand::Rerun(args) => crontab::rerun(args),
         Subcommand::Completions(args) => print(completion_script(args.shell)),
         Subcommand::Man => print(man::render_man_page()?),
     }

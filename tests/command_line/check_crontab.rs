@@ -33,8 +33,7 @@ fn reported_lines(crontab: &str) -> BTreeSet<usize> {
 #[test]
 fn findings_go_to_standard_output_and_only_a_terminal_hears_of_success() {
     check(RIGHT).expect_status(0);
-    check(format!("\u{feff}{RIGHT}# redlock-run: ignore\n@daily a").replace('\n', "\r\n"))
-        .expect_status(0);
+    check(format!("{RIGHT}# redlock-run: ignore\n@daily a")).expect_status(0);
     check(format!("{RIGHT}@daily a")).stdout_contains("line 2: the job does not").expect_status(1);
     check("# nothing\nA=1\n").stdout_contains("no job").expect_status(1);
     on_file(&["check-crontab", "--system"], RIGHT).stdout_contains("user column").expect_status(1);
@@ -43,6 +42,53 @@ fn findings_go_to_standard_output_and_only_a_terminal_hears_of_success() {
     let mut terminal = Pty::spawn(Run::of("sh", ["-c", &line]).into_command());
     terminal.read_until("ok: 1 job checked, 0 ignored");
     assert_eq!(terminal.wait().code(), Some(0));
+}
+
+#[test]
+fn the_converter_repairs_a_file_that_cron_would_misread() {
+    let clean = RIGHT.replacen("redlock-run", "app redlock-run", 1);
+    let utf_16 = format!("\u{feff}{clean}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (saved, flaw) in [
+        (clean.replace('\n', "\r\n").into_bytes(), "carriage return"),
+        (format!("\u{feff}{clean}").into_bytes(), "byte order mark"),
+        (utf_16, "byte order mark"),
+        (clean.trim_end().into(), "no newline"),
+    ] {
+        let outcome = on_file(&["check-crontab", "--system"], &saved);
+        outcome.stdout_contains(flaw).stdout_contains("convert-crontab").expect_status(1);
+        let repaired = on_file(&["convert-crontab", "--name", "a", "--system"], saved).stdout;
+        on_file(&["check-crontab", "--system"], repaired).expect_status(0);
+    }
+}
+
+#[test]
+fn only_a_terminal_hears_of_lines_that_only_debians_cron_refuses() {
+    let job = |key, length| {
+        let command = format!("redlock-run --schedule @daily --key {key} -- ");
+        format!("@daily {command:x<length$}")
+    };
+    let crontab = format!("MAILTO=\nA=\"\"\n{}\n{}", job("a", 998), job("b", 999));
+    check(&crontab).expect_status(0);
+    let line = format!("echo '{crontab}' | redlock-run check-crontab; echo code $?");
+    let shown = Pty::spawn(Run::of("sh", ["-c", &line]).into_command()).read_until("code 0");
+    let remarks: Vec<_> =
+        shown.lines().filter_map(|line| Some(line.split_once(": Debian's cron")?.0)).collect();
+    assert_eq!(remarks, ["line 1", "line 4"]);
+}
+
+#[test]
+fn a_file_of_too_many_lines_is_refused_before_it_fills_the_memory() {
+    let dir = JobDir::new();
+    for subcommand in ["check-crontab", "convert-crontab --name a"] {
+        let run = |input| {
+            let line = format!("{input} >f; ulimit -v 400000; redlock-run {subcommand} f");
+            Run::of("sh", ["-c", &line]).in_dir(dir.path()).finish()
+        };
+        for input in ["seq 600000", "seq 100001", r"seq 100001 | tr '\n' '\r'"] {
+            run(input).stderr_contains("100,000 lines at most").expect_status(78);
+        }
+        run("seq 100000").any_output().expect_status(1);
+    }
 }
 
 /// The mark of a deleted job passes to the next line, and the count shows that.
@@ -65,7 +111,7 @@ fn only_a_terminal_hears_of_an_option_that_goes_to_the_job() {
         "-- redlock-run --ttl 1m -k c d",
         "b --ttl=s3cret",
     ];
-    let crontab = jobs.map(|job| format!("@daily redlock-run -n -k a {job}")).join("\n");
+    let crontab = jobs.map(|job| format!("@daily redlock-run -n -E 0 -k a {job}")).join("\n");
     check(&crontab).expect_status(0);
     let line = format!("echo '{crontab}' | redlock-run check-crontab; echo code $?");
     let shown = Pty::spawn(Run::of("sh", ["-c", &line]).into_command()).read_until("code 0");
@@ -89,10 +135,12 @@ fn bad_input_gets_one_message() {
     }
 }
 
-/// Each option of a run gets a bad value, so that a new option cannot be forgotten in the check.
+/// Each option of a run gets a bad value, so that a new option cannot be forgotten in the check. The
+/// finding lacks only that value, which may be a word of the job.
 #[test]
 fn it_refuses_the_options_that_a_run_refuses_and_with_the_same_words() {
     const DEPEND_ON_THE_HOST: [&str; 2] = ["password-file", "user"];
+    const BAD_VALUE: &str = "redis://a:b/c";
     const TAKE_ANY_TEXT: [&str; 2] = ["key", "note"];
     let command = redlock_run::cli::run_clap_command();
     let bad_values = command
@@ -100,9 +148,9 @@ fn it_refuses_the_options_that_a_run_refuses_and_with_the_same_words() {
         .filter(|option| option.get_action().takes_values())
         .filter_map(clap::Arg::get_long)
         .filter(|long| !DEPEND_ON_THE_HOST.contains(long) && !TAKE_ANY_TEXT.contains(long))
-        .map(|long| format!("-k a --{long} no://thing"));
+        .map(|long| format!("-k a --{long} {BAD_VALUE}"));
     let others = [
-        "-k a:fence",
+        "-k ' a'",
         "-key a",
         "-k a -q -v",
         "-k a -n -w 1",
@@ -118,8 +166,14 @@ fn it_refuses_the_options_that_a_run_refuses_and_with_the_same_words() {
         let error = Run::of("sh", ["-c", &line]).finish().stderr_text();
         let fact =
             error.lines().next().and_then(|it| it.strip_prefix("redlock-run: ")).expect(&line);
-        check(format!("@daily {line}")).stdout_contains(fact).expect_status(1);
+        let values = [BAD_VALUE, " a", "0 0 31 2 *"];
+        let fact =
+            values.iter().fold(fact.to_owned(), |fact, it| fact.replace(&format!(" '{it}'"), ""));
+        let outcome = check(format!("@daily {line}"));
+        let text = outcome.stdout_text().replace(" '?'", "");
+        outcome.check(outcome.code() == Some(1) && text.contains(&fact), &fact);
     }
+    check("@daily redlock-run -k a:fence b").stdout_contains("end in ':fence'").expect_status(1);
 }
 
 /// For each time field, groups of spellings. Two spellings have the same ticks only within a group.

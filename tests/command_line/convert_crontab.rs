@@ -138,7 +138,7 @@ fn each_cause_has_one_message_without_arguments() {
     ];
     assert!(facts.len() == expected.len() && !messages.contains("secret"), "{messages}");
     assert!(facts.iter().zip(expected).all(|(fact, part)| fact.contains(part)), "{messages}");
-    assert!(messages.contains("a --time-limit") && messages.contains("needs -n"), "{messages}");
+    assert!(messages.contains("a --time-limit") && messages.contains("with -n"), "{messages}");
     convert("@daily app a | b").any_output().expect_status(0);
     let cronic = convert("@daily cronic a").stdout_contains("-- cronic a");
     cronic.stderr_contains("move cronic in front").expect_status(0);

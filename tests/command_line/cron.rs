@@ -2,12 +2,17 @@
 //! of one.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
+
+use redlock_run::escape::single_quoted;
 
 use crate::support::job_dir::chmod;
 use crate::support::jobs::write_executable;
 use crate::support::wait::stays;
-use crate::support::{JobDir, Run, Server, container, downloads, tools, trials, wait_until};
+use crate::support::{
+    JobDir, Run, Running, Server, container, downloads, tools, trials, wait_until,
+};
 
 /// Starts cron in isolation: with no other crontabs, and with a sendmail that saves mails to a
 /// file.
@@ -25,6 +30,13 @@ done
 if [ "$INSTALL" ]; then sh -ec "$INSTALL" || exit; fi
 exec "$2" -f
 "#;
+
+/// Starts [`ISOLATED_CRON`], after the shell code `install`.
+fn start_cron(cron: &Path, job_dir: &JobDir, install: &str) -> Running {
+    let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
+    let run = Run::of("unshare", args.map(Path::new).into_iter().chain([job_dir.path(), cron]));
+    run.env("INSTALL", install).in_dir(job_dir.path()).spawn()
+}
 
 #[test]
 fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
@@ -53,10 +65,7 @@ fn the_same_line_on_two_hosts_runs_once_a_minute_and_sends_no_mail() {
     // captured.
     job_dir
         .script("bin", &format!("{settings}* * * * * sleep 2; {line}\n* * * * * echo 'a word'\n"));
-    let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
-    let run =
-        Run::of("unshare", args.map(Into::into).into_iter().chain([job_dir.path().into(), cron]));
-    let mut cron = run.in_dir(job_dir.path()).spawn();
+    let mut cron = start_cron(&cron, &job_dir, "");
     let lines = |name: &str, with: &str| {
         let text = fs::read_to_string(job_dir.path().join(name)).unwrap_or_default();
         text.lines().filter(|line| line.contains(with)).count()
@@ -87,7 +96,7 @@ fn a_converted_user_crontab_and_a_converted_file_in_cron_d_write_what_the_old_li
     if !tools::root() || !container::possible() {
         return;
     }
-    if !std::path::Path::new("/etc/cron.d").is_dir() {
+    if !Path::new("/etc/cron.d").is_dir() {
         return crate::support::skip("there is no /etc/cron.d");
     }
     let Some(cron) = downloads::cron() else { return };
@@ -95,9 +104,7 @@ fn a_converted_user_crontab_and_a_converted_file_in_cron_d_write_what_the_old_li
     chmod(job_dir.path(), 0o777);
     let settings = format!(
         "PATH={}\nREDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\nDIR={}\nNAME=old\n",
-        std::path::Path::new(crate::support::scratch::program())
-            .with_file_name(":/usr/bin:/bin")
-            .display(),
+        Path::new(crate::support::scratch::program()).with_file_name(":/usr/bin:/bin").display(),
         server.tcp_url(),
         job_dir.path().display()
     );
@@ -107,10 +114,7 @@ fn a_converted_user_crontab_and_a_converted_file_in_cron_d_write_what_the_old_li
         job_dir.script(file, &format!("{settings}* * * * * {user}{command}\n"));
     }
     job_dir.script("sendmail", "");
-    let args = ["--mount", "--pid", "--fork", "--kill-child", "sh", "-c", ISOLATED_CRON, "sh"];
-    let run =
-        Run::of("unshare", args.map(Into::into).into_iter().chain([job_dir.path().into(), cron]));
-    let mut cron = run.env("INSTALL", INSTALL).in_dir(job_dir.path()).spawn();
+    let mut cron = start_cron(&cron, &job_dir, INSTALL);
     wait_until("all jobs have ended", Duration::from_secs(75), || {
         assert!(cron.status().is_none(), "{}", cron.stderr_so_far());
         let records: Vec<String> = server.redis.query(&["KEYS", "*-printf-*:last"]);
@@ -120,4 +124,84 @@ fn a_converted_user_crontab_and_a_converted_file_in_cron_d_write_what_the_old_li
         ["old.out", "user.out", "system.out"].map(|file| job_dir.read(file)),
         [r"IT'S,A\B  C,"; 3]
     );
+}
+
+/// Writes what a job gets into a file that is named after its key. Some variables differ for each run.
+const RECORDER: &str = r#"#!/bin/sh
+{
+    printf '[%s]\n' "$@" "$(pwd)" "$(cat)"
+    env | grep -Ev '^(REDLOCK_RUN_(TOKEN|FENCING_TOKEN|HELD)|USER)=' | sort
+} >"$DIR/$REDLOCK_RUN_KEY"
+"#;
+
+/// The last job has the form in which whenever 1.0.0 writes `examples/cron/schedule.rb`.
+const RECORDED_JOBS: &str = r#"
+ QUOTED = " a $b "
+LOGNAME=other
+* * * * * redlock-run --schedule @yearly --key plain -- record 'a\\b' 5\% "$QUOTED"
+* * * * * cd / && redlock-run --once-per 1d --splay 1s -k marked record # redlock-run: ignore
+SHELL=/bin/bash
+HOME=/tmp
+* * * * * redlock-run --schedule @yearly --splay 1s --key bash -- record {a,b} "$0"
+* * * * * /bin/bash -l -c 'cd /usr && RAILS_ENV=production $DIR/redlock-run --schedule '\''0 0 1 1 *'\'' --key whenever -- $DIR/record rake db:backup --silent'
+LATER=1
+"#;
+
+#[test]
+fn a_rerun_gives_a_job_what_cron_gives_it() {
+    const JOBS: [(&str, &str); 6] = [
+        ("bin", "plain"),
+        ("bin", "marked"),
+        ("bin", "bash"),
+        ("bin", "whenever"),
+        ("daemon", "in-cron-d"),
+        ("nobody", "homeless"),
+    ];
+    if !tools::root() || !container::possible() {
+        return;
+    }
+    if !["/etc/cron.d", "/etc/environment"].iter().all(|path| Path::new(path).exists()) {
+        return crate::support::skip("there is no /etc/cron.d or no /etc/environment");
+    }
+    let Some(cron) = downloads::cron() else { return };
+    let (server, job_dir) = (Server::start_on_port(&[]), JobDir::new());
+    chmod(job_dir.path(), 0o777);
+    let (dir, url) = (job_dir.path().display(), server.tcp_url());
+    let settings = format!("PATH={dir}:/usr/bin:/bin\nREDLOCK_RUN_CONFIG=/dev/null\nDIR={dir}\n");
+    let job =
+        |user, key| format!("* * * * * {user} redlock-run --schedule @yearly -k {key} record\n");
+    job_dir.script("bin", &format!("{settings}{RECORDED_JOBS}"));
+    job_dir.script(
+        "system",
+        &[settings, job("daemon", "in-cron-d"), job("nobody", "homeless")].concat(),
+    );
+    job_dir
+        .script("environment", &format!("export REDLOCK_RUN_URL=\"{url}\"\nSHELL=/no\nHOME=/no\n"));
+    job_dir.script("daemon", "");
+    job_dir.script("sendmail", "");
+    write_executable(&job_dir.path().join("record"), RECORDER, 0o755);
+    let package = single_quoted(downloads::home("cron").as_os_str().as_encoded_bytes());
+    let install = format!(
+        "package={}; ln -s $(command -v redlock-run) .; cp \"$package/usr/bin/crontab\" .; chmod 755 crontab
+        cp -r /etc/pam.d .; cp \"$package/etc/pam.d/cron\" pam.d; mount --bind pam.d /etc/pam.d
+        mount --bind environment /etc/environment
+        mount -t tmpfs none /etc/default; echo LANG=C.UTF-8 >/etc/default/locale
+        install -m 644 system /etc/cron.d/shop",
+        String::from_utf8_lossy(&package)
+    );
+    let mut cron = start_cron(&cron, &job_dir, &install);
+    wait_until("all jobs have ended", Duration::from_secs(75), || {
+        assert!(cron.status().is_none(), "{}", cron.stderr_so_far());
+        server.redis.query::<Vec<String>>(&["KEYS", "*:last"]).len() == JOBS.len()
+    });
+    for (user, key) in JOBS {
+        let under_cron = job_dir.read(key);
+        assert!(under_cron.contains("\nLANG=C.UTF-8\n"), "{under_cron}");
+        fs::remove_file(job_dir.path().join(key)).expect("a file");
+        let line =
+            format!("nsenter -m -t {} setpriv --reuid {user} redlock-run rerun {key}", cron.pid());
+        let rerun = Run::of("sh", ["-c", &line]).env("PATH", format!("{dir}:/usr/bin:/bin"));
+        rerun.stdin_bytes(b"typed").finish().stderr_contains("running line").expect_status(0);
+        assert_eq!(job_dir.read(key), under_cron);
+    }
 }

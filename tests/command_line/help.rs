@@ -78,7 +78,7 @@ fn the_help_the_manual_page_and_guarantees_describe_the_end_of_a_job_alike() {
 fn the_long_help_has_all_options_in_groups_and_all_subcommands() {
     let text = printed(&["--help"]);
     let command = redlock_run::cli::run_clap_command();
-    for long in command.get_arguments().filter_map(clap::Arg::get_long) {
+    for long in redlock_run::cli::visible_arguments(&command).filter_map(clap::Arg::get_long) {
         assert!(text.contains(&format!(" --{long}")), "{long}:\n{text}");
     }
     let at = |part: &str| text.find(part).unwrap_or_else(|| panic!("{part}:\n{text}"));
@@ -104,6 +104,14 @@ fn block<'a>(help: &'a str, heading: &str) -> Vec<&'a str> {
     let lines = help.lines().skip_while(|line| *line != heading).skip(1);
     lines.take_while(|line| !line.is_empty()).map(str::trim).collect()
 }
+
+/// Shell code that makes `crontab -l` print the job of the example.
+const CRONTAB_WITH_A_JOB: &str = r#"cat >crontab <<END
+#!/bin/sh
+env | grep -e ^PATH= -e ^REDLOCK_RUN_
+echo @daily redlock-run --schedule @daily --key shop-backup true
+END
+chmod +x crontab; PATH="$PWD:$PATH""#;
 
 #[test]
 fn each_subcommands_help_has_its_exit_codes_and_examples_that_work() {
@@ -131,6 +139,8 @@ fn each_subcommands_help_has_its_exit_codes_and_examples_that_work() {
             assert!(example.contains(&format!("redlock-run {subcommand}")), "{example}");
             let before = if example.contains("$token") {
                 "token=$(redlock-run acquire --ttl 1m staging)"
+            } else if subcommand == "rerun" {
+                CRONTAB_WITH_A_JOB
             } else {
                 ""
             };

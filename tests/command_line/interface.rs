@@ -73,6 +73,7 @@ const COMMAND_LINES: &[(&str, i32)] = &[
     ("convert-crontab --prefix a- --system /dev/null", 0),
     ("convert-crontab --name a --time-limit 1h /dev/null", 0),
     ("check-crontab --system /dev/null", 1),
+    ("rerun no-such-job", 78),
     // Other exit statuses.
     ("-k job --no-such-option true", 64),
     ("-k job --ttl 1x true", 64),

@@ -30,8 +30,7 @@ fn describes(part: &str, long: &str) -> bool {
 }
 
 fn options(command: &Command) -> impl Iterator<Item = (&str, Option<&str>)> {
-    command
-        .get_arguments()
+    redlock_run::cli::visible_arguments(command)
         .filter_map(|option| Some((option.get_long()?, option.get_help_heading())))
 }
 

@@ -67,6 +67,8 @@ mod option_pairs;
 mod output;
 /// Settings as people copy them from a provider or a Compose file.
 mod pasted_settings;
+/// `rerun`.
+mod rerun;
 /// How real crontabs write a schedule.
 mod schedule_spelling;
 /// No message shows a secret.

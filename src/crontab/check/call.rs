@@ -6,7 +6,7 @@ use crate::exit_status::UserError;
 use crate::schedule::CronExpression;
 
 /// Reads the words behind `redlock-run`.
-pub(super) type CallReader = fn(&[Vec<u8>]) -> WrittenCall;
+pub(in crate::crontab) type CallReader = fn(&[Vec<u8>]) -> WrittenCall;
 
 pub enum WrittenCall {
     Run(WrittenRun),
@@ -20,6 +20,7 @@ pub struct WrittenRun {
     pub urls: Vec<Vec<u8>>,
     pub other_hosts: OtherHosts,
     pub is_dry_run: bool,
+    pub is_rerun: bool,
     pub job: WrittenJob,
 }
 
@@ -29,8 +30,10 @@ pub enum OtherHosts {
     SkipTick(Box<CronExpression>),
     /// `--once-per`
     SkipPeriod,
-    /// `-n`, `--standby` or `--shared`
+    /// `-n -E 0`, `--standby` or `--shared`, which show that the job is not meant to run once per tick.
     DoNotQueue,
+    /// `-n` with an exit code that reports a failure.
+    GiveUp,
     TakeTurns,
 }
 

@@ -13,6 +13,10 @@ pub enum LineFinding {
     HostsTakeTurns {
         schedule: Option<String>,
     },
+    /// Like `HostsTakeTurns`, but with `-n`, so only a host that starts late repeats the job.
+    LateHostRepeats {
+        schedule: Option<String>,
+    },
     /// `schedule` is the matching `--schedule`, unless the line names a time zone.
     TimesDiffer {
         schedule: Option<String>,
@@ -29,10 +33,25 @@ pub enum LineFinding {
     /// A run would fail with this error.
     Refused(UserError),
     DryRun,
+    Rerun,
+    /// The job is a shell with `-c`, whose code does not use the words behind it.
+    UnusedWords,
     Percent,
     /// The user column has the beginning of the command.
     NoUser,
     Uncheckable(Obstacle),
+    /// This is the first line of the file with that flaw.
+    File(FileFlaw),
+}
+
+/// What cron stumbles over in the way that a file was saved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileFlaw {
+    ByteOrderMark,
+    CarriageReturnAtEnd,
+    /// The converter does not remove this one.
+    CarriageReturnWithin,
+    NoFinalNewline,
 }
 
 /// What may be a slip, but may also be meant. It does not fail the check.
@@ -42,6 +61,10 @@ pub enum LineDoubt {
     MarkOnWrappedJob,
     /// The job's arguments include this option of a run.
     OptionGoesToJob(&'static str),
+    /// A variable has no value and no quotes, which only some crons accept.
+    EmptyValue,
+    /// Only some crons accept a command of this length.
+    LongCommand,
 }
 
 /// What a line does outside its lock.

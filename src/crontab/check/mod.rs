@@ -3,6 +3,7 @@
 //! | file | |
 //! |---|---|
 //! | this one | the rules that compare lines |
+//! | `file` | the rules for the file as cron gets it |
 //! | `one_line` | the rules for a line and for its runs |
 //! | `surroundings` | where a line calls redlock-run, and what it does outside the lock |
 //! | `call`, `finding` | the options of a call; the results |
@@ -10,18 +11,20 @@
 //! The table tests are in `subcommands/crontab/check/`, because they need the parser of a run.
 
 mod call;
+mod file;
 mod finding;
 mod one_line;
 mod surroundings;
 
 pub use call::{OtherHosts, WrittenCall, WrittenJob, WrittenRun};
-pub use finding::{LineDoubt, LineFinding, Obstacle, OutsidePart};
+pub use finding::{FileFlaw, LineDoubt, LineFinding, Obstacle, OutsidePart};
 
 use super::entries::{CronEntry, UnexpectedUserColumn, read_entries};
 use super::hazards::flock_files;
 use super::line::CrontabFormat;
 use super::quoting::has_expansion;
-use call::CallReader;
+pub(super) use call::CallReader;
+use file::{doubts_about_file, flaws_of_file};
 use one_line::{CheckedLine, check_line};
 use std::collections::BTreeMap;
 
@@ -42,8 +45,12 @@ pub fn check(
     let (ignored, entries): (Vec<_>, Vec<_>) =
         read_entries(crontab, format)?.into_iter().partition(|entry| entry.is_ignored);
     let (mut locks, mut files) = (FirstUses(BTreeMap::new()), FirstUses(BTreeMap::new()));
-    let mut all_findings = Vec::new();
+    let flaws = flaws_of_file(crontab, format).into_iter();
+    let mut all_findings: Vec<_> = flaws.map(|(line, it)| (line, LineFinding::File(it))).collect();
     let mut lines_by_doubt = BTreeMap::<_, Vec<_>>::new();
+    for (line, doubt) in doubts_about_file(crontab, format) {
+        lines_by_doubt.entry(doubt).or_default().push(line);
+    }
     for entry in &entries {
         let CheckedLine { mut findings, doubts, scheduled_runs } = check_line(entry, read_call);
         for doubt in doubts {
@@ -66,12 +73,21 @@ pub fn check(
             lines_by_doubt.entry(LineDoubt::MarkOnWrappedJob).or_default().push(entry.line);
         }
     }
+    all_findings.sort_by_key(|(line, _)| *line);
     Ok(CheckedCrontab {
         checked_jobs: entries.len(),
         ignored_lines: ignored.iter().map(|entry| entry.line).collect(),
         lines_by_doubt,
         findings: all_findings,
     })
+}
+
+/// Returns the first run of a line that has `--schedule` or `--once-per`.
+pub(super) fn first_scheduled_run(
+    entry: &CronEntry<'_>,
+    read_call: CallReader,
+) -> Option<WrittenRun> {
+    check_line(entry, read_call).scheduled_runs.into_iter().next()
 }
 
 /// The first line that uses each lock or file.

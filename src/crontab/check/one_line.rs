@@ -4,9 +4,9 @@ use super::call::{CallReader, OtherHosts, WrittenCall, WrittenJob, WrittenRun};
 use super::finding::{LineDoubt, LineFinding, Obstacle};
 use super::surroundings::{CallSite, Place, SuccessMeans, call_sites, script_with_call};
 use crate::crontab::command::{CronCommand, is_redlock_run};
+use crate::crontab::convert::reason_to_leave;
 use crate::crontab::entries::{CronEntry, DEFAULT_SHELL};
 use crate::crontab::hazards::{has_continuation, has_unescaped_percent, lock_escape};
-use crate::crontab::job::check_convertible;
 use crate::crontab::launchers::{MAX_NESTING, ShellScript, without_launchers};
 use crate::crontab::quoting::{has_open_quote, without_quotes};
 use crate::crontab::simple_command::SimpleCommand;
@@ -20,7 +20,7 @@ const OFTEN_ADDED_OPTIONS: [&str; 4] = ["--time-limit", "--ttl", "--splay", "--d
 pub(super) struct CheckedLine {
     pub(super) findings: Vec<LineFinding>,
     pub(super) doubts: BTreeSet<LineDoubt>,
-    /// The runs with `--schedule` or `--once-per`, including nested ones.
+    /// The runs with `--schedule` or `--once-per`, including nested ones, in the order of the line.
     pub(super) scheduled_runs: Vec<WrittenRun>,
 }
 
@@ -77,7 +77,7 @@ impl LineCheck<'_> {
             }
             self.check_calls(&script.command(), Some(place));
         } else if !command.uses_redlock_run() {
-            self.report(LineFinding::Unwrapped(check_convertible(self.entry).err()));
+            self.report(LineFinding::Unwrapped(reason_to_leave(self.entry)));
         } else if !self.has_hidden_subcommand() || self.mentions_schedule() {
             self.report(LineFinding::Uncheckable(Obstacle::HiddenRun));
         }
@@ -146,17 +146,26 @@ impl LineCheck<'_> {
             OtherHosts::SkipTick(_) => SuccessMeans::JobHasSucceeded,
             _ => SuccessMeans::Nothing,
         };
-        let has_plain_lock = matches!(run.other_hosts, OtherHosts::TakeTurns);
+        let finding = self.finding_on_plain_lock(&run.other_hosts);
         self.check_run(run, site.command, 0);
-        let is_at_reboot = matches!(self.times, Err(ExpressionError::Reboot));
-        if has_plain_lock && !is_at_reboot && self.result.scheduled_runs.is_empty() {
-            let is_certain = self.times.is_ok() && self.entry.variables.zone.is_none();
-            let schedule = is_certain.then(|| self.entry.columns.times.clone());
-            self.report(LineFinding::HostsTakeTurns { schedule });
+        // A nested run may have the schedule.
+        if self.result.scheduled_runs.is_empty() {
+            self.result.findings.extend(finding);
         }
         let mut parts = site.place.parts_outside(success);
         parts.extend(shell.into_iter().flat_map(|place| place.parts_outside(success)));
         self.result.findings.extend(parts.into_iter().map(LineFinding::Outside));
+    }
+
+    fn finding_on_plain_lock(&self, other_hosts: &OtherHosts) -> Option<LineFinding> {
+        let is_certain = self.times.is_ok() && self.entry.variables.zone.is_none();
+        let schedule = is_certain.then(|| self.entry.columns.times.clone());
+        match other_hosts {
+            _ if matches!(self.times, Err(ExpressionError::Reboot)) => None,
+            OtherHosts::TakeTurns => Some(LineFinding::HostsTakeTurns { schedule }),
+            OtherHosts::GiveUp => Some(LineFinding::LateHostRepeats { schedule }),
+            OtherHosts::SkipTick(_) | OtherHosts::SkipPeriod | OtherHosts::DoNotQueue => None,
+        }
     }
 
     /// The rules that also apply to a nested run. `depth` is the number of runs around this one.
@@ -167,16 +176,20 @@ impl LineCheck<'_> {
         if run.is_dry_run {
             self.report(LineFinding::DryRun);
         }
+        if run.is_rerun {
+            self.report(LineFinding::Rerun);
+        }
         if let OtherHosts::SkipTick(schedule) = &run.other_hosts {
             self.result.findings.extend(self.finding_on_schedule(schedule));
         }
         if let WrittenJob::LastWords(count) = run.job {
             self.result.doubts.extend(options_among_last_words(call, count));
         }
-        self.check_job(&script_of(&run.job, call), depth);
+        let job = script_of(&run.job, call);
         if run.other_hosts.skip_completed_run() {
             self.result.scheduled_runs.push(run);
         }
+        self.check_job(&job, depth);
     }
 
     fn finding_on_schedule(&self, schedule: &CronExpression) -> Option<LineFinding> {
@@ -191,6 +204,9 @@ impl LineCheck<'_> {
     }
 
     fn check_job(&mut self, job: &ShellScript, depth: usize) {
+        if job.has_unused_arguments() {
+            self.report(LineFinding::UnusedWords);
+        }
         let command = job.command();
         // An outer run has seen the same words, unless they were in quotes.
         if !self.result.findings.iter().any(|finding| matches!(finding, LineFinding::Escape(_))) {
@@ -223,7 +239,8 @@ fn is_schedule_option(word: &[u8]) -> bool {
 
 /// Returns the job of `call` as shell code, which is what the converter has seen.
 fn script_of(job: &WrittenJob, call: &SimpleCommand<'_>) -> ShellScript {
-    let for_default_shell = |code| ShellScript { shell: DEFAULT_SHELL.into(), code };
+    let for_default_shell =
+        |code| ShellScript { shell: DEFAULT_SHELL.into(), code, has_arguments: false };
     match job {
         WrittenJob::Code(code) => for_default_shell(code.clone()),
         WrittenJob::LastWords(count) => {

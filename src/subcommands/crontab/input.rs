@@ -2,7 +2,7 @@
 
 use crate::cli::CrontabArgs;
 use crate::config::decode_to_utf8;
-use crate::crontab::{CrontabFormat, UnexpectedUserColumn};
+use crate::crontab::{CrontabFormat, UnexpectedUserColumn, lines_of};
 use crate::escape::quote;
 use crate::exit_status::{UserError, config_error, usage_error};
 use crate::stderr::describe_io_error;
@@ -13,6 +13,11 @@ use std::path::Path;
 
 /// Far above any real crontab: 10,000 jobs need about a quarter of this size.
 const MAX_CRONTAB_BYTES: usize = 4 << 20;
+
+/// A line needs about 500 bytes of memory, so a wrong file of short lines could exhaust a small host.
+const MAX_CRONTAB_LINES: usize = 100_000;
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub(super) struct CrontabInput {
     pub(super) text: Vec<u8>,
@@ -66,30 +71,49 @@ fn is_system_crontab(file: &Path) -> bool {
 }
 
 fn read_crontab(file: Option<&Path>) -> Result<Vec<u8>, UserError> {
-    let (name, bytes) = match file {
-        Some(file) => {
-            (quote(file.as_os_str().as_encoded_bytes()), File::open(file).and_then(read_past_limit))
-        }
+    let (name, text) = match file {
+        Some(file) => (quote(file.as_os_str().as_encoded_bytes()), read_file(file)),
         None if io::stdin().is_terminal() => {
             return Err(usage_error("no crontab is given"));
         }
-        None => ("standard input".to_owned(), read_past_limit(io::stdin())),
+        None => ("standard input".to_owned(), read_text(io::stdin())),
     };
-    let refuse = |why: &str| config_error(format!("cannot read {name}: {why}"));
-    let bytes = bytes.map_err(|error| refuse(&describe_io_error(&error)))?;
-    if bytes.len() > MAX_CRONTAB_BYTES {
-        return Err(refuse(&format!("a crontab may have {} MiB at most", MAX_CRONTAB_BYTES >> 20)));
-    }
-    let text = decode_to_utf8(bytes);
-    if text.contains(&0) {
-        return Err(refuse("it contains NUL bytes, so it is not a text in UTF-8"));
-    }
-    Ok(text)
+    text.map_err(|why| config_error(format!("cannot read {name}: {why}")))
 }
 
-/// Reads one byte more than a crontab may have, at most.
-fn read_past_limit(input: impl Read) -> io::Result<Vec<u8>> {
+/// Why an input is not taken for a crontab.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InputError {
+    #[error("{}", describe_io_error(.0))]
+    Io(#[from] io::Error),
+    #[error("a crontab may have {} MiB at most", MAX_CRONTAB_BYTES >> 20)]
+    TooLarge,
+    #[error("a crontab may have {},000 lines at most", MAX_CRONTAB_LINES / 1000)]
+    TooManyLines,
+    #[error("it contains NUL bytes, so it is not a text in UTF-8")]
+    NotText,
+}
+
+pub(super) fn read_file(file: &Path) -> Result<Vec<u8>, InputError> {
+    read_text(File::open(file)?)
+}
+
+/// Returns the text in UTF-8. It keeps its byte order mark, because the check has to report that.
+pub(super) fn read_text(input: impl Read) -> Result<Vec<u8>, InputError> {
     let mut bytes = Vec::new();
     input.take(MAX_CRONTAB_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    if bytes.len() > MAX_CRONTAB_BYTES {
+        return Err(InputError::TooLarge);
+    }
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => [BYTE_ORDER_MARK, &decode_to_utf8(bytes)].concat(),
+        _ => bytes,
+    };
+    if text.contains(&0) {
+        return Err(InputError::NotText);
+    }
+    if lines_of(&text).nth(MAX_CRONTAB_LINES).is_some() {
+        return Err(InputError::TooManyLines);
+    }
+    Ok(text)
 }

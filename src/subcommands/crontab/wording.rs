@@ -1,4 +1,4 @@
-//! The sentences that both subcommands print.
+//! The sentences that several subcommands print.
 
 use crate::crontab::IGNORE_MARK;
 

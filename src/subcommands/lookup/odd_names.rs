@@ -31,6 +31,7 @@ pub(crate) fn names_not_checked_for_urls(subcommand: &Subcommand) -> &[OsString]
         | Subcommand::Pause(_)
         | Subcommand::ConvertCrontab(_)
         | Subcommand::CheckCrontab(_)
+        | Subcommand::Rerun(_)
         | Subcommand::Completions(_)
         | Subcommand::Man => &[],
     }

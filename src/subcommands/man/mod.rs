@@ -104,6 +104,7 @@ fn synopsis_section() -> Roff {
         "forget [OPTIONS] KEY...",
         "convert-crontab --name NAME [OPTIONS] [FILE]",
         "check-crontab [--system] [FILE]",
+        "rerun KEY",
         "completions SHELL",
         "man",
     ] {

@@ -1,7 +1,8 @@
 //! The output of `check-crontab`. It never repeats a job's arguments, because they may be secret.
 
 use crate::crontab::{
-    CheckedCrontab, LineDoubt, LineFinding, Obstacle, OutsidePart, ReasonToLeave,
+    CheckedCrontab, FileFlaw, LineDoubt, LineFinding, MAX_CRON_COMMAND_BYTES, Obstacle,
+    OutsidePart, ReasonToLeave,
 };
 use crate::stderr::Message;
 use crate::subcommands::crontab::reasons::{describe_escape, describe_percent, explain};
@@ -41,6 +42,14 @@ fn describe_doubt(doubt: LineDoubt) -> Message {
             Message::new(format!("{option} stands behind the program, so it goes to the job"))
                 .hint("if it is meant for redlock-run, move it in front of --key")
         }
+        LineDoubt::EmptyValue => {
+            Message::new("Debian's cron ignores the whole file, because a variable has no value")
+                .hint(r#"write "" for an empty value, as in MAILTO="""#)
+        }
+        LineDoubt::LongCommand => Message::new(format!(
+            "Debian's cron ignores the whole file, because a command has over {MAX_CRON_COMMAND_BYTES} bytes"
+        ))
+        .hint("move the job's command into a script"),
     }
 }
 
@@ -48,6 +57,7 @@ fn describe(finding: &LineFinding) -> Message {
     match finding {
         LineFinding::Unwrapped(reason) => describe_unwrapped(reason.as_ref()),
         LineFinding::HostsTakeTurns { schedule } => describe_turns(schedule.as_deref()),
+        LineFinding::LateHostRepeats { schedule } => describe_late_host(schedule.as_deref()),
         LineFinding::TimesDiffer { schedule } => describe_different_times(schedule.as_deref()),
         LineFinding::ScheduleAtReboot => Message::new("cron's @reboot and --schedule differ")
             .hint("leave out --schedule")
@@ -73,13 +83,43 @@ fn describe(finding: &LineFinding) -> Message {
         }
         LineFinding::DryRun => Message::new("the options include --dry-run, so the job never runs")
             .hint("remove --dry-run"),
+        LineFinding::Rerun => {
+            Message::new("the options include --rerun, so all hosts run the job")
+                .hint("remove --rerun")
+        }
+        LineFinding::UnusedWords => {
+            Message::new("words stand behind the code of a shell's -c, so the job never gets them")
+                .hint(r"move them inside the quotes of that code, and write '\'' for a ' there; an option of redlock-run belongs in front of --key")
+        }
         LineFinding::Percent => describe_percent(),
         LineFinding::NoUser => {
             Message::new("the user column contains the beginning of the command")
                 .hint(USER_COLUMN_HINT)
         }
         LineFinding::Uncheckable(obstacle) => describe_obstacle(obstacle),
+        LineFinding::File(flaw) => describe_flaw(*flaw),
     }
+}
+
+fn describe_flaw(flaw: FileFlaw) -> Message {
+    const REPAIR: &str = "redlock-run convert-crontab --name NAME FILE >NEW repairs the file; then install NEW in its place";
+    let (fact, hint) = match flaw {
+        FileFlaw::ByteOrderMark => {
+            ("the line begins with a byte order mark, so cron may ignore the whole file", REPAIR)
+        }
+        FileFlaw::CarriageReturnAtEnd => (
+            "the line ends with a carriage return (a Windows line end), which cron takes for a part of the line",
+            REPAIR,
+        ),
+        FileFlaw::CarriageReturnWithin => (
+            "the line contains a carriage return, which cron takes for a part of a word",
+            "delete that character, which cat -v shows as ^M",
+        ),
+        FileFlaw::NoFinalNewline => {
+            ("the last line has no newline, so Debian's cron ignores the whole file", REPAIR)
+        }
+    };
+    Message::new(fact).hint(hint)
 }
 
 fn describe_unwrapped(reason: Option<&ReasonToLeave>) -> Message {
@@ -95,14 +135,24 @@ fn describe_unwrapped(reason: Option<&ReasonToLeave>) -> Message {
 }
 
 fn describe_turns(schedule: Option<&str>) -> Message {
-    let hint = match schedule {
-        Some(times) => &format!("add --schedule '{times}' in front of --key"),
+    Message::new("the run has no --schedule, so all hosts run the job, one after the other")
+        .hint(schedule_hint(schedule))
+}
+
+fn describe_late_host(schedule: Option<&str>) -> Message {
+    Message::new("-n does not record the tick, so a host that starts late runs the job again")
+        .hint(schedule_hint(schedule))
+        .hint("if the line keeps a worker alive, add -E 0 instead")
+}
+
+fn schedule_hint(schedule: Option<&str>) -> String {
+    match schedule {
+        Some(times) => format!("add --schedule '{times}' in front of --key"),
         None => {
             "add --schedule 'CRON_TZ=ZONE TIMES' with cron's zone and times, or --once-per TIME"
+                .into()
         }
-    };
-    Message::new("the run has no --schedule, so all hosts run the job, one after the other")
-        .hint(hint)
+    }
 }
 
 fn describe_different_times(schedule: Option<&str>) -> Message {
@@ -118,23 +168,23 @@ fn describe_different_times(schedule: Option<&str>) -> Message {
 }
 
 fn describe_outside(part: OutsidePart) -> Message {
-    let fact = match part {
-        OutsidePart::CommandBefore => {
-            "a command before the run is outside the lock, so every host runs it"
-        }
+    const MOVE_INSIDE: &str =
+        "give the run the whole command, with -c 'COMMAND' in place of -- COMMAND";
+    match part {
+        OutsidePart::CommandBefore => Message::new(
+            "a command before the run is outside the lock, so every host runs it",
+        )
+        .hint("if it tests for the leader, remove it, or write if TEST; then redlock-run …; fi")
+        .hint(format!("otherwise {MOVE_INSIDE}")),
         OutsidePart::CommandAfter => {
-            "a command after the run is outside the lock, so every host runs it"
+            Message::new("a command after the run is outside the lock, so every host runs it")
+                .hint(MOVE_INSIDE)
         }
         OutsidePart::Truncation => {
-            "a > is outside the lock, so a host that skips the job empties the file"
+            Message::new("a > is outside the lock, so a host that skips the job empties the file")
+                .hint(MOVE_INSIDE)
+                .hint("for a log, write >> instead")
         }
-    };
-    let message = Message::new(fact)
-        .hint("give the run the whole command, with -c 'COMMAND' in place of -- COMMAND");
-    if part == OutsidePart::Truncation {
-        message.hint("for a log, write >> instead")
-    } else {
-        message
     }
 }
 

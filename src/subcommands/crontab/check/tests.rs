@@ -6,6 +6,10 @@ use crate::crontab::CrontabFormat::{self, System, User};
 use crate::crontab::check;
 
 fn output(crontab: &str, format: CrontabFormat) -> String {
+    output_for_file(&format!("{crontab}\n"), format)
+}
+
+fn output_for_file(crontab: &str, format: CrontabFormat) -> String {
     let crontab = crontab.replace("RUN", "redlock-run --schedule @daily");
     let checked = check(crontab.as_bytes(), format, read_written_call).expect("a crontab");
     describe_findings(&checked).unwrap_or_default()
@@ -49,7 +53,12 @@ fn a_line_that_is_right_has_no_finding() {
         r#"@daily RUN -k "$STAGE-a" -u $URL -t $T -w `a` --on-lost $L --signal=$S -E $E $HOME/b"#,
         "@daily redlock-run --once-per $P --splay 1h --on-lost=$L -k a -- $JOB",
         "@daily RUN -u rediss://a --cacert /none --password-file /none -k a /none",
-        "@daily redlock-run -n -k a b\n@daily redlock-run -w 0 -k a c",
+        "@daily redlock-run -n -E 0 -k a b\n@daily redlock-run -w 0 -E $E -k a c",
+        "@reboot redlock-run -n -k a b",
+        "@daily RUN -n -k a -- redlock-run -n -k b c\n@daily redlock-run -n -k b -- RUN -k c d",
+        r#"@daily RUN -k a -- /bin/bash -c 'cd b && c "$@"' c --all"#,
+        "@daily RUN -k a sh -c '$0' b\n@daily RUN -k b sh -c 'c ${1:-d}' e f",
+        "@daily RUN -k a sh -c 'b ${*}' c d\n@daily RUN -k b bash c -c d e",
         "@daily redlock-run --standby -k a b\n@daily redlock-run -s -k a c",
         "@reboot redlock-run -k a b &",
         "@every 1h redlock-run --once-per 1h -k a b",
@@ -104,6 +113,14 @@ fn a_job_that_would_not_run_once_per_tick_is_found() {
         ("@reboot RUN -k a b", "leave out --schedule", ["RUN", "redlock-run"]),
         ("@daily RUN -k a b\n\n@daily redlock-run --once-per 1d --key='a' c", "line 3: line 1 has", ["'a'", "c"]),
         ("@daily RUN -u h -k $A b\n@daily RUN -u h -k $A c", "same key", ["A c", "A-c c"]),
+        ("@daily redlock-run -n -k a b", "add --schedule '@daily'", ["redlock-run", "RUN"]),
+        ("@daily redlock-run -w 0 -k a b", "add -E 0", ["-k", "-E 0 -k"]),
+        ("@daily redlock-run -n -E 1 -k a b", "does not record", ["-E 1", "-E 0"]),
+        ("@daily RUN -k a -- /bin/bash -c 'b $c' --s3cret", "never gets", ["' --s3cret", " --s3cret'"]),
+        ("@daily RUN -k a nice sh -ec 'b 'c s3cret' d'", "never gets", ["'c s3cret'", r"'\''c s3cret'\''"]),
+        ("@daily RUN --rerun -k a b", "remove --rerun", ["--rerun", ""]),
+        ("SHELL=/bin/fish\n@daily a | b", "into a script", ["a | b", "RUN -k a c"]),
+        (&format!("@daily {}", "a".repeat(960)), "over 998 bytes", [&"a".repeat(960), "RUN -k a b"]),
         ("@daily RUN --dry-run -k a b", "never runs", ["--dry-run", ""]),
         ("@daily RUN -k a -c 'cd b; redlock-run --dry-run -k c d'", "never runs", ["--dry-run", ""]),
         ("@daily RUN -k a b '%s3cret'", "at a %", ["%", r"\%"]),
@@ -120,9 +137,10 @@ fn a_job_that_would_not_run_once_per_tick_is_found() {
 fn work_without_the_lock_is_found() {
     assert_found_and_mended(User, &[
         ("@daily s3cret | RUN -k a b", "before the run", ["s3cret | RUN -k a b", "RUN -k a -c 'c | b'"]),
+        ("@daily is-leader && RUN -k a b", "if TEST; then", ["is-leader && RUN -k a b", "if is-leader; then RUN -k a b; fi"]),
         ("@daily RUN -k a b; s3cret", "after the run", ["b; s3cret", "-c 'b; c'"]),
         ("@daily RUN -k a b || curl c", "after the run", ["b || curl c", "-c 'b || curl c'"]),
-        ("@daily redlock-run -n -k a b && curl c", "after the run", ["b && curl c", "-c 'b && curl c'"]),
+        ("@daily redlock-run -nE0 -k a b && curl c", "after the run", ["b && curl c", "-c 'b && curl c'"]),
         ("@daily sh -c 'RUN -k a b | c'", "after the run", ["b | c", "-c \"b | c\""]),
         ("@daily sh -c 'RUN -k a b' >c", "empties", [">", ">>"]),
         ("@daily RUN -k a b 2> s3cret", "empties", [">", ">>"]),
@@ -161,4 +179,61 @@ fn a_line_that_is_refused_or_cannot_be_checked_is_found() {
     ]);
     let endless = format!("@daily {}b", "redlock-run -n -k a ".repeat(100));
     assert!(output(&endless, User).contains("cannot be checked"));
+}
+
+#[test]
+fn each_flaw_of_the_file_is_found_once_at_its_first_line() {
+    for (crontab, format, expected) in [
+        ("# a\r\nJOB\r\nA=1\r\n", User, &["line 2: the line ends with a carriage return"][..]),
+        ("# a\r\nA=1\r\nJOB\n", User, &["line 2: the line ends with a carriage return"]),
+        ("\r\nJOB\n", User, &["line 1: the line ends with a carriage return"]),
+        ("# a\rJOB\r", User, &["line 1: the line ends with a carriage return"]),
+        ("@daily a\r # redlock-run: ignore\n", User, &["line 1: the line contains a carriage"]),
+        ("# a\r\nJOB '\r' # b\r\n", User, &[]),
+        ("JOB\n\u{feff}# a\n\u{feff}A=1\n", User, &["line 2: the line begins with a byte order"]),
+        (
+            "\u{feff}JOB\n@daily a\r\n",
+            User,
+            &["line 1: the line begins", "line 2: the line ends", "line 2: the job"],
+        ),
+        ("JOB", System, &["line 1: the last line has no newline"]),
+        ("JOB\nA=1", System, &["line 2: the last line has no newline"]),
+        ("JOB\n# a", System, &[]),
+        ("MAILTO=\nJOB", User, &[]),
+    ] {
+        let job = if format == System { "@daily app RUN -k a b" } else { "@daily RUN -k a b" };
+        let text = output_for_file(&crontab.replace("JOB", job), format);
+        let findings: Vec<_> = text.lines().filter(|line| line.starts_with("line ")).collect();
+        let are_expected = findings.iter().zip(expected).all(|(it, start)| it.starts_with(start));
+        assert!(findings.len() == expected.len() && are_expected, "{crontab:?}\n{text}");
+    }
+}
+
+/// Each option that lacks its value takes the job's first word.
+#[test]
+fn no_finding_shows_a_word_of_the_job_that_has_become_a_value() {
+    let long = format!("A=s3cret{}", "x".repeat(300));
+    let words = [
+        "PGPASSWORD=s3cret",
+        "'A=s3cret  b '",
+        "A=s3cret:fence",
+        "https://s3cret.example.com/s3cret",
+        "s3cret:1,ssl=true",
+        "b -ts3cret",
+        "b --wait=s3cret",
+        "b -u s3cret:x@",
+        &long,
+    ];
+    let command = crate::cli::run_clap_command();
+    let options = command.get_arguments().filter(|option| option.get_action().takes_values());
+    for option in options.filter_map(|option| option.get_long()) {
+        let key = if option == "key" { "" } else { "-k a" };
+        for word in words {
+            let text = output(&format!("@daily redlock-run {key} --{option} {word} psql"), User);
+            assert!(
+                text.starts_with("line 1: ") && !text.contains("s3cret"),
+                "--{option} {word}: {text}"
+            );
+        }
+    }
 }

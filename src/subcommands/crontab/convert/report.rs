@@ -68,7 +68,7 @@ fn summary(jobs: &[(usize, JobConversion<'_>)], conversion: &Conversion) -> Stri
         }
     };
     Message::new(format!("{count} will now run on only one host ({})", name_lines(&lines)))
-        .hint("a job that is cut off starts again on another host, so a job that must never be repeated needs -n in front of its --key")
+        .hint("a job that is cut off starts again on another host; with -n in front of its --key, no host waits to take over")
         .hint(format!("next, {limits}run redlock-run check-crontab on the result, and run redlock-run check on each host"))
         .to_string()
 }
@@ -151,7 +151,7 @@ fn describe_caveat(caveat: Caveat) -> Message {
     let (fact, hint): (&str, &str) = match caveat {
         Caveat::UncheckedPipe => (
             "a failure in front of the | is recorded as ok",
-            r"let the new line start a bash script with set -e -o pipefail; in a script, write % for \%",
+            "in the old crontab, write SHELL=/bin/bash above the line and set -o pipefail; in front of its command, and convert again; or use a bash script that sets pipefail",
         ),
         Caveat::Fallback => (
             "a failure in front of the || is recorded as ok if the last command succeeds",

@@ -1,0 +1,102 @@
+//! `rerun`: finds the crontab line of a job, and runs it as cron would. The line's own run takes the
+//! lock and leaves the record, so nothing here reads a setting or talks to Redis.
+
+mod refusals;
+mod search;
+#[cfg(test)]
+mod tests;
+
+use super::input::{InputError, read_file};
+use crate::cli::RerunArgs;
+use crate::config::read_written_call;
+use crate::crontab::{CronEnvironment, ScheduledLine, lines_with_key};
+use crate::escape::quote;
+use crate::exit_status::{ProgramExit, UserError};
+use crate::nss::Account;
+use crate::{debug_log, stderr};
+use nix::unistd::geteuid;
+use search::{Crontab, HostCrontabs};
+use std::ffi::OsStr;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// The files from which cron's PAM session takes variables.
+const PAM_FILES: [&str; 2] = ["/etc/environment", "/etc/default/locale"];
+
+/// Debian's cron works in this directory, and a job stays there if its `HOME` cannot be entered.
+const CRON_DIRECTORY: &str = "/var/spool/cron";
+
+/// Returns only if nothing is run, because the shell takes the place of this process.
+pub(in crate::subcommands) fn rerun(args: &RerunArgs) -> anyhow::Result<ProgramExit> {
+    let key = args.key.as_bytes();
+    let caller = Account::with_uid(geteuid()).ok_or_else(refusals::unknown_caller)?;
+    let crontabs = HostCrontabs::read(&caller)?;
+    let (crontab, line) = only_line_with_key(&crontabs, key)?;
+    let place = crontab.describe_line(line.number);
+    let account = line.user.map_or(Ok(caller), |user| own_account_named(user, &place, key))?;
+    let command = line.command.map_err(|obstacle| refusals::obstacle(obstacle, &place))?;
+
+    let pam_files: Vec<_> = PAM_FILES.into_iter().map(read_pam_file).collect::<Result<_, _>>()?;
+    let mut environment =
+        CronEnvironment::of_account(account.name.as_bytes(), account.home.as_os_str().as_bytes());
+    for text in &pam_files {
+        environment.add_pam_file(text);
+    }
+    environment.add_crontab(&crontab.text, crontab.format, line.number);
+    let remark = enter_directory(environment.home())?;
+    stderr::say(&format!("running {place}{remark}"));
+    Err(execute_shell(&environment, &command).into())
+}
+
+fn only_line_with_key<'a>(
+    crontabs: &'a HostCrontabs,
+    key: &[u8],
+) -> Result<(&'a Crontab, ScheduledLine<'a>), UserError> {
+    let mut found = Vec::new();
+    for crontab in &crontabs.readable {
+        let lines = lines_with_key(&crontab.text, crontab.format, key, read_written_call);
+        found.extend(lines.into_iter().map(|line| (crontab, line)));
+    }
+    if found.len() > 1 {
+        let places = found.iter().map(|(crontab, line)| crontab.describe_line(line.number));
+        return Err(refusals::several_lines(key, places));
+    }
+    found.pop().ok_or_else(|| refusals::no_line(key, crontabs))
+}
+
+/// Returns the account in a line's user column. Fails unless this process runs as that user.
+fn own_account_named(user: &[u8], place: &str, key: &[u8]) -> Result<Account, UserError> {
+    Account::with_name(&String::from_utf8_lossy(user))
+        .filter(|account| account.uid == geteuid())
+        .ok_or_else(|| refusals::other_user(user, place, key))
+}
+
+/// A file that cannot be read is an error, because it may set the Redis URL.
+fn read_pam_file(file: &str) -> Result<Vec<u8>, UserError> {
+    match read_file(Path::new(file)) {
+        Err(InputError::Io(error)) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        text => text.map_err(|why| refusals::unreadable_variables(file, &why)),
+    }
+}
+
+/// Changes to the job's directory. Returns a remark if that is not `home`.
+fn enter_directory(home: &[u8]) -> Result<String, UserError> {
+    let Err(error) = std::env::set_current_dir(OsStr::from_bytes(home)) else {
+        return Ok(String::new());
+    };
+    std::env::set_current_dir(CRON_DIRECTORY).map_err(|_| refusals::no_home(home, &error))?;
+    Ok(format!(" in {CRON_DIRECTORY}, because {} cannot be entered", quote(home)))
+}
+
+fn execute_shell(environment: &CronEnvironment<'_>, command: &[u8]) -> UserError {
+    let text = OsStr::from_bytes;
+    let mut shell = Command::new(text(environment.shell()));
+    shell.arg("-c").arg(text(command)).stdin(Stdio::null());
+    shell.env_clear().envs(environment.variables().map(|(name, value)| (text(name), text(value))));
+    debug_log::flush();
+    stderr::flush();
+    refusals::no_shell(environment.shell(), &shell.exec())
+}

@@ -1,0 +1,114 @@
+//! Reads the crontabs in which `rerun` looks for a line.
+
+use super::refusals;
+use crate::config::find_executable;
+use crate::crontab::CrontabFormat;
+use crate::escape::escape;
+use crate::exit_status::UserError;
+use crate::nss::Account;
+use crate::stderr::describe_io_error;
+use crate::subcommands::crontab::input::{read_file, read_text};
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+pub(super) const SYSTEM_CRONTAB: &str = "/etc/crontab";
+pub(super) const SYSTEM_DIRECTORY: &str = "/etc/cron.d";
+
+/// The programs that contain the `crontab` of BusyBox. Alpine has the second for ordinary users.
+const BUSYBOX_PROGRAMS: [&str; 2] = ["busybox", "bbsuid"];
+
+pub(super) struct Crontab {
+    /// How a message calls this crontab.
+    name: String,
+    pub(super) text: Vec<u8>,
+    pub(super) format: CrontabFormat,
+}
+
+impl Crontab {
+    pub(super) fn describe_line(&self, number: usize) -> String {
+        format!("line {number} of {}", self.name)
+    }
+}
+
+pub(super) struct HostCrontabs {
+    /// How a message calls the caller's own crontab.
+    pub(super) name_of_own: String,
+    pub(super) readable: Vec<Crontab>,
+    /// The name of each other crontab, and why it could not be read.
+    pub(super) unreadable: Vec<(String, String)>,
+}
+
+impl HostCrontabs {
+    pub(super) fn read(caller: &Account) -> Result<Self, UserError> {
+        if find_executable("crontab".as_ref()).is_ok_and(|program| is_busybox(&program)) {
+            return Err(refusals::busybox());
+        }
+        let name = format!("the crontab of {}", escape(caller.name.as_bytes()));
+        let mut all =
+            Self { name_of_own: name.clone(), readable: Vec::new(), unreadable: Vec::new() };
+        all.add(name, CrontabFormat::User, list_own_crontab());
+        all.add_system_file(Path::new(SYSTEM_CRONTAB));
+        match files_that_cron_reads(SYSTEM_DIRECTORY) {
+            Ok(files) => files.iter().for_each(|file| all.add_system_file(file)),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => all.unreadable.push((SYSTEM_DIRECTORY.into(), describe_io_error(&error))),
+        }
+        Ok(all)
+    }
+
+    /// Passes over anything but a regular file, as cron does. Opening a named pipe would hang.
+    fn add_system_file(&mut self, file: &Path) {
+        let text = match file.metadata() {
+            Ok(metadata) if !metadata.is_file() => return,
+            Err(error) if error.kind() == ErrorKind::NotFound => return,
+            _ => read_file(file).map_err(|why| why.to_string()),
+        };
+        self.add(escape(file.as_os_str().as_bytes()), CrontabFormat::System, text);
+    }
+
+    fn add(&mut self, name: String, format: CrontabFormat, text: Result<Vec<u8>, String>) {
+        match text {
+            Ok(text) => self.readable.push(Crontab { name, text, format }),
+            Err(why) => self.unreadable.push((name, why)),
+        }
+    }
+}
+
+/// Whether `program` is a symbolic or a hard link to BusyBox.
+fn is_busybox(program: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    let Ok(target) = program.canonicalize() else { return false };
+    BUSYBOX_PROGRAMS.iter().any(|name| identity(&target.with_file_name(name)) == identity(&target))
+}
+
+/// Returns the output of `crontab -l`, or why there is none.
+fn list_own_crontab() -> Result<Vec<u8>, String> {
+    let describe = |error| format!("cannot run crontab -l: {}", describe_io_error(&error));
+    let mut command = Command::new("crontab");
+    command.arg("-l").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut crontab = command.spawn().map_err(describe)?;
+    let text = read_text(crontab.stdout.take().expect("a pipe"));
+    let ending = crontab.wait_with_output().map_err(describe)?;
+    let text = text.map_err(|why| why.to_string())?;
+    match ending.stderr.trim_ascii() {
+        _ if ending.status.success() => Ok(text),
+        [] => Err("crontab -l has failed".into()),
+        said => Err(escape(said)),
+    }
+}
+
+/// Debian's cron passes over backups, such as `shop.bak` and `shop~`.
+fn files_that_cron_reads(directory: &str) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        if !name.as_bytes().contains(&b'.') && !name.as_bytes().ends_with(b"~") {
+            files.push(Path::new(directory).join(name));
+        }
+    }
+    files.sort();
+    Ok(files)
+}
