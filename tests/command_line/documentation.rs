@@ -55,7 +55,7 @@ const STUBS: [&str; 24] = [
 /// Stand-ins for programs that may not be installed, and that must run a command or print
 /// something.
 const STAND_INS: [(&str, &str); 6] = [
-    ("crontab", "[ \"$1\" != -l ] || cat crontab"),
+    ("crontab", "if [ \"$1\" = -l ]; then cat crontab; else cp \"$1\" crontab; fi"),
     ("docker", "[ \"$1\" = exec ] || exit 0; shift 2; exec \"$@\""),
     ("git", "echo 1798125124"),
     ("sudo", "exec \"$@\""),
@@ -87,7 +87,7 @@ fn section(path: &str, heading: &str) -> String {
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
-const PROCEDURES: [(&str, &str); 12] = [
+const PROCEDURES: [(&str, &str); 13] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
@@ -95,9 +95,10 @@ const PROCEDURES: [(&str, &str); 12] = [
     ("docs/redis/restart-and-move.md", "If the new server cannot copy the old one"),
     ("docs/redis/tls-and-acl.md", "Log in with short-lived tokens"),
     ("docs/guide/cron.md", "Convert a crontab"),
-    ("docs/guide/cron.md", "Check the result"),
+    ("docs/guide/cron.md", "Install it on each host"),
     ("docs/guide/cron.md", "Add the alert"),
-    ("docs/guide/cron.md", "Change a job"),
+    ("docs/guide/cron.md", "Run a job again"),
+    ("docs/reference/schedules.md", "Name every job in the alert"),
     ("docs/guide/recipes.md", "Report a failure in a pipeline"),
     ("docs/reference/commands.md", "Pause a daemon"),
 ];
@@ -169,7 +170,7 @@ impl Reader {
         let url = self.server.tcp_url();
         let mut lines =
             lines.replace("sleep 600", "nap 600").replace("pgrep -x sleep", "pgrep -x nap");
-        lines = lines.replace("--splay 30s", "--splay 1s");
+        lines = lines.replace("--splay 30s", "--splay 1s").replace("/srv/shop/backup", "backup");
         for name in ["redis1", "redis2", "redis3"] {
             // There is only one server, so it replaces all three addresses.
             lines = lines.replace(

@@ -1,8 +1,10 @@
-//! Checks the manual's crontab lines, and follows the cron guide's alert through edits.
+//! Checks the manual's crontab lines, and follows the cron guide through failures and edits.
 
 use super::{Reader, blocks, page, pages, section};
 use crate::command_line::check_crontab::check;
 use crate::support::Outcome;
+use crate::support::jobs::write_executable;
+use crate::support::run::path_with_the_program;
 
 const GUIDE: &str = "docs/guide/cron.md";
 
@@ -31,48 +33,62 @@ fn every_wrapped_line_of_the_docs_and_examples_passes_the_check() {
 }
 
 #[test]
-fn the_guide_quotes_a_real_finding() {
-    let (_, example) = blocks(&section(GUIDE, "Check the result")).remove(0);
-    let (_, finding) = example.split_once('\n').expect("a command");
-    check("30 4 * * * redlock-run --schedule '30 2 * * *' -k a b").stdout(finding).expect_status(1);
+fn the_reference_quotes_a_real_finding() {
+    let (_, example) = blocks(&page("docs/reference/check-crontab.md")).remove(1);
+    let (command, finding) = example.split_once('\n').expect("a command");
+    Reader::new().run(&command[2..]).stdout(finding).expect_status(1);
 }
 
-/// Hosts with the guide's two alert lines. They take turns in one directory.
-struct AlertedHosts {
+/// These are the alerts that earlier versions of the guide had.
+#[test]
+fn the_alert_lines_of_earlier_guides_still_pass_the_check() {
+    check(include_str!("../../fixtures/old-alerts.cron")).expect_status(0);
+}
+
+/// The code blocks below `heading`, with the reader's directory for `/srv/shop`.
+fn code_in_guide(heading: &str) -> Vec<String> {
+    let code = blocks(&section(GUIDE, heading)).into_iter();
+    code.map(|(_, code)| code.replace("/srv/shop", ".")).collect()
+}
+
+/// A host on which the guide has been followed up to the alert.
+struct Shop {
     reader: Reader,
-    lines: String,
+    job: String,
+    alert: String,
 }
 
-const JOB: &str = "0 3 * * * redlock-run --schedule '0 3 * * *' --key shop-sync -- true";
-
-impl AlertedHosts {
+impl Shop {
     fn new() -> Self {
-        let (_, lines) = blocks(&section(GUIDE, "Add the alert")).remove(0);
-        // The reader's clock shows 03:00, so this is a tick, and the next is far away.
-        Self { reader: Reader::new(), lines: lines.replace("5-55/10 *", "0 3") }
+        let reader = Reader::new();
+        let example = code_in_guide("Convert a crontab").remove(1);
+        let job = example.lines().last().expect("the converted line");
+        let [script, alert] = &code_in_guide("Add the alert")[..] else { panic!("two blocks") };
+        write_executable(&reader.dir.path().join("alert"), script, 0o755);
+        let (home, url) = (reader.dir.path().display(), reader.server.tcp_url());
+        let (path, zone) = (path_with_the_program(), &reader.zone);
+        let variables = format!("HOME={home}\nPATH={path}\nREDLOCK_RUN_URL={url}\nTZ={zone}");
+        reader.dir.script("shop.cron", &format!("{variables}\n{job}\n{alert}"));
+        let shop = Self { reader, job: command_of(job).into(), alert: command_of(alert).into() };
+        shop.deploy().expect_status(0);
+        shop
     }
 
-    /// Runs one of the two lines on a host that has `jobs`.
-    fn run_line(&self, index: usize, jobs: &str) -> Outcome {
-        self.reader.dir.script("crontab", &format!("{jobs}\n{}", self.lines));
-        self.reader.run(command_of(self.lines.lines().nth(index).expect("two lines")))
+    fn deploy(&self) -> Outcome {
+        self.reader.run(&code_in_guide("Install it on each host")[0])
     }
 
-    fn compare(&self, jobs: &str) -> Outcome {
-        self.run_line(1, jobs)
+    fn run(&self, line: &str, code: i32) {
+        self.reader.run(line).any_output().expect_status(code);
     }
 
-    fn pings(&self, jobs: &str) -> bool {
-        let outcome = self.run_line(0, jobs);
+    fn pings(&self) -> bool {
+        let outcome = self.reader.run(&self.alert);
         let has_pinged = self.reader.calls() == ["curl"];
         // Cron mails the reason of a missing ping, and nothing otherwise.
-        assert_eq!(outcome.stdout_text().is_empty(), has_pinged);
-        outcome.stdout_contains("").expect_status((!has_pinged).into());
+        assert_eq!(outcome.stdout.is_empty() && outcome.stderr.is_empty(), has_pinged);
+        outcome.any_output().expect_status((!has_pinged).into());
         has_pinged
-    }
-
-    fn begin_next_tick(&self) {
-        self.reader.server.redis.send(&["DEL", "shop-same-crontab:tick"]);
     }
 }
 
@@ -81,92 +97,52 @@ fn command_of(line: &str) -> &str {
 }
 
 #[test]
-fn the_alert_pings_only_while_the_jobs_and_the_crontab_are_right() {
-    let hosts = AlertedHosts::new();
-    let run = |line: &str, code| hosts.reader.run(line).any_output().expect_status(code);
-    assert!(!hosts.pings(JOB), "Redis has no data");
-    hosts.compare(JOB).expect_status(0);
-    assert!(hosts.pings(JOB));
-    assert!(!hosts.pings(&JOB.replacen("0 3", "0 4", 1)), "the times differ");
-    assert!(hosts.pings(JOB));
-    for (key, remedy) in [("shop-a", "--key shop-a -- true"), ("shpo-b", "forget shpo-b")] {
-        run(&format!("redlock-run --schedule '0 3 * * *' --key {key} -- false"), 1);
-        assert!(!hosts.pings(JOB), "a job has failed");
-        run(&format!("redlock-run {remedy}"), 0);
-        assert!(hosts.pings(JOB), "{remedy}");
+fn the_guide_prints_the_alert_of_the_examples() {
+    assert_eq!(blocks(&section(GUIDE, "Add the alert"))[0].1, page("examples/cron/alert"));
+}
+
+#[test]
+fn the_alert_stops_for_a_failed_job_until_a_rerun_has_succeeded() {
+    let (shop, rerun) = (Shop::new(), code_in_guide("Run a job again").remove(0));
+    assert!(shop.pings());
+    shop.reader.put("backup", "exit 3");
+    shop.run(&shop.job, 3);
+    assert!(!shop.pings());
+    shop.run(&rerun, 3);
+    assert!(!shop.pings());
+    shop.reader.put("backup", "echo saved");
+    shop.run(&shop.job, 75);
+    shop.run(&rerun, 0);
+    assert!(shop.pings());
+    assert_eq!(shop.reader.dir.read("backup.log"), "saved");
+}
+
+#[test]
+fn the_test_of_the_alert_stops_the_pings_until_it_is_forgotten() {
+    let (shop, advice) = (Shop::new(), section(GUIDE, "Add the alert"));
+    let mut commands = advice.split('`').filter(|code| code.contains("alert-test"));
+    shop.run(commands.next().expect("a run that fails"), 1);
+    assert!(!shop.pings());
+    shop.run(commands.next().expect("its remedy"), 0);
+    assert!(shop.pings());
+}
+
+#[test]
+fn the_alert_stops_after_an_edit_on_its_host_until_the_next_deployment() {
+    let shop = Shop::new();
+    for edit in ["s/^30 2/30 4/", "s/30 2/30 4/g", "/backup/d", "s/^30/#30/", "$a @daily report"] {
+        shop.run(&format!("sed -i '{edit}' crontab"), 0);
+        assert!(!shop.pings(), "{edit}");
+        shop.deploy().expect_status(0);
+        assert!(shop.pings(), "{edit}");
     }
 }
 
 #[test]
-fn no_host_pings_while_an_edit_is_missing_on_one() {
-    let hosts = AlertedHosts::new();
-    let moved = JOB.replace("0 3", "0 4");
-    let added = format!("{JOB}\n{}", JOB.replace("sync", "new"));
-    let with_comment = format!("# web2\n\n{JOB}");
-    for edited in [
-        &moved,
-        &added,
-        "",
-        &format!("#{JOB}"),
-        &format!("{JOB} -v"),
-        &format!("  a = 1\n{JOB}"),
-        &format!("{JOB}\n@daily logrotate # redlock-run: ignore"),
-    ] {
-        hosts.begin_next_tick();
-        hosts.compare(JOB).expect_status(0);
-        hosts.compare(edited).stdout_contains("crontabs differ").expect_status(1);
-        // A third host that agrees with the first must not clear the failure.
-        hosts.compare(JOB).any_output().expect_status(1);
-        assert!(!hosts.pings(JOB) && !hosts.pings(edited), "{edited}");
-
-        hosts.begin_next_tick();
-        hosts.compare(JOB).expect_status(0);
-        hosts.compare(&with_comment).expect_status(0);
-        assert!(hosts.pings(JOB));
-    }
-}
-
-#[test]
-fn hosts_may_have_their_own_url_and_the_reference_lets_them_have_their_own_jobs() {
-    let mut hosts = AlertedHosts::new();
-    hosts.compare(JOB).expect_status(0);
-    hosts.lines = hosts.lines.replace("$(hostname)", "web2");
-    hosts.compare(JOB).expect_status(0);
-
-    let (usual, adapted) = ("grep -v", "grep -v -e '# own'");
-    assert!(page("docs/reference/check-crontab.md").contains(adapted));
-    hosts.lines = hosts.lines.replace(usual, adapted);
-    let own_job = JOB.replace("sync", "web2");
-    let jobs = format!("{JOB}\n{own_job} # own\n@daily logrotate # redlock-run: ignore # own");
-    hosts.compare(&jobs).expect_status(0);
-    assert!(hosts.pings(&jobs));
-}
-
-#[test]
-fn a_pause_does_not_count_as_a_difference_between_hosts() {
-    let mut hosts = AlertedHosts::new();
-    // This stands for the wait that the next tick ends.
-    hosts.lines = hosts.lines.replace("--note", "-n --note");
-    let pause = "redlock-run pause --for 1h shop-same-crontab";
-    hosts.reader.run(pause).any_output().expect_status(0);
-    hosts.compare(JOB).expect_status(75);
-}
-
-#[test]
-fn a_rerun_gets_what_cron_gives_although_its_tick_is_done() {
-    let (_, script) = blocks(&section(GUIDE, "Change a job")).remove(0);
-    let reader = Reader::new();
-    reader.dir.script("rerun", &script);
-    let job =
-        r#"redlock-run --schedule '0 3 * * *' --key a-1 -c 'echo "5\% 6\% $A,$B,$C,$D" */curl'"#;
-    let crontab = format!(
-        "A=a b\n B = \"$b \"\nC='c'\nD=\n#0 3 * * * {job} old\n# 0 3 * * {job} old\n\
-         @daily redlock-run --schedule @daily --key a-12 -- false\n0 3 * * *\t{job} # note\nA=later"
-    );
-    reader.dir.script("crontab", &crontab);
-    reader.run(job).any_output().expect_status(0);
-    reader.run("cd bin; bash ../rerun a-1").stdout("5% 6% a b,$b ,c, bin/curl\n").expect_status(0);
-    for key in ["a", "''"] {
-        reader.run(&format!("bash rerun {key}")).stderr_contains("has the key").expect_status(1);
-    }
+fn a_bad_edit_is_not_deployed() {
+    let shop = Shop::new();
+    let installed = shop.reader.dir.read("crontab");
+    shop.run("sed -i 's/^30 2/30 4/' shop.cron", 0);
+    shop.deploy().stdout_contains("differ").expect_status(1);
+    assert_eq!(shop.reader.dir.read("crontab"), installed);
 }

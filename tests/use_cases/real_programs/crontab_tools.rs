@@ -1,0 +1,94 @@
+//! The examples for Ansible and whenever. Each is deployed from two release directories, and the two
+//! crontabs stand for two hosts during a rollout.
+
+use std::fs;
+
+use super::real;
+use crate::support::jobs::write_executable;
+use crate::support::{JobDir, Server};
+use crate::use_cases::examples::example;
+
+const RELEASES: [&str; 2] = ["releases/1", "releases/2"];
+
+struct Rollout {
+    dir: JobDir,
+    server: Server,
+}
+
+impl Rollout {
+    fn new() -> Self {
+        Self { dir: JobDir::new(), server: Server::start() }
+    }
+
+    /// Returns the output of `code`, which must succeed.
+    fn shell(&self, code: &str) -> String {
+        let run = real(&self.dir, ["sh", "-c", code]).env("LC_ALL", "C.UTF-8");
+        let outcome = run.env("REDLOCK_RUN_URL", self.server.url()).finish();
+        let output = outcome.stdout_text();
+        outcome.any_output().expect_status(0);
+        output
+    }
+
+    fn program(&self, name: &str, code: &str) {
+        write_executable(&self.dir.path().join(name), &format!("#!/bin/sh\n{code}\n"), 0o755);
+    }
+
+    /// Runs the first line of `crontab`, whose command follows this many `columns`.
+    fn run_as_cron(&self, crontab: &str, columns: usize) {
+        let line = crontab.lines().next().expect("a job");
+        self.shell(&line.splitn(columns + 1, ' ').last().expect("a command").replace(r"\%", "%"));
+    }
+
+    fn keys(&self) -> String {
+        self.shell("redlock-run status | cut -f 1")
+    }
+}
+
+#[test]
+#[ignore = "make test-real"]
+fn the_job_of_ansible_keeps_its_key_and_runs_once_during_a_rollout() {
+    let rollout = Rollout::new();
+    let (home, task) =
+        (rollout.dir.path().display(), fs::read_to_string(example("cron/ansible.yml")));
+    let task = task.expect("the example").replace("/etc/cron.d/shop", &format!("{home}/shop"));
+    rollout.dir.script(
+        "play.yml",
+        "- hosts: localhost\n  gather_facts: false\n  tasks:\n    - import_tasks: task.yml\n",
+    );
+    for release in RELEASES {
+        rollout.shell(&format!("mkdir -p {release}"));
+        rollout.program(&format!("{release}/backup"), &format!("echo {release}"));
+        rollout.dir.script("task.yml", &task.replace("/srv/shop", release));
+        rollout.shell("ansible-playbook play.yml");
+        rollout.run_as_cron(&rollout.dir.read("shop"), 6);
+    }
+    assert!(rollout.dir.read("shop").contains(RELEASES[1]));
+    assert_eq!(rollout.shell("cat releases/*/backup-2*.log"), "releases/1\n");
+    assert_eq!(rollout.keys(), "shop-backup\n");
+
+    // The check keeps Ansible from installing a job that would escape its lock.
+    rollout.dir.script("task.yml", &task.replace(".log", ".log &"));
+    assert!(rollout.shell("! ansible-playbook play.yml").contains("remove the &"));
+    assert!(rollout.dir.read("shop").contains(RELEASES[1]));
+}
+
+#[test]
+#[ignore = "make test-real"]
+fn the_job_of_whenever_keeps_its_key_and_runs_once_during_a_rollout() {
+    let rollout = Rollout::new();
+    let schedule = fs::read_to_string(example("cron/schedule.rb")).expect("the example");
+    // whenever starts a login shell, which sets its own PATH.
+    rollout.shell(r#"echo "PATH=$HOME:$PATH" >.profile"#);
+    rollout.program("rake", r#"echo "${PWD##*/} $RAILS_ENV $*" >>"$HOME/runs""#);
+    for release in RELEASES {
+        rollout.shell(&format!("mkdir -p {release}/config"));
+        rollout.dir.script(&format!("{release}/config/schedule.rb"), &schedule);
+        rollout.shell(&format!(
+            "(cd {release} && whenever) >crontab && redlock-run check-crontab crontab"
+        ));
+        assert!(rollout.dir.read("crontab").contains(release));
+        rollout.run_as_cron(&rollout.dir.read("crontab"), 5);
+    }
+    assert_eq!(rollout.dir.read("runs"), "1 production db:backup --silent");
+    assert_eq!(rollout.keys(), "shop-production-backup\n");
+}
