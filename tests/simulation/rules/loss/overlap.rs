@@ -118,6 +118,10 @@ impl Takeover<'_> {
             .all(|it| self.was_held_up_after(it) || self.is_behind_taker(it))
         {
             Ok(Excuse::OlderWaiter)
+        } else if self.is_taker_at_end_of_wait()
+            && self.waiters_that_could_store_a_delay().all(|it| self.has_overtaken_delay_after(it))
+        {
+            Ok(Excuse::TakerOutOfTurn)
         } else {
             Err("a newcomer has passed a waiter that asked first")
         }
@@ -139,6 +143,21 @@ impl Takeover<'_> {
     fn is_behind_taker(&self, refusal: &RefusedAttempt) -> bool {
         let of_taker = self.loss.tickets.get(&(self.taker, self.at));
         of_taker.is_some() && of_taker < self.loss.tickets.get(&(refusal.process, refusal.at))
+    }
+
+    /// Whether the taker had a `--wait` that was over, so that the wait queue did not hold it back.
+    fn is_taker_at_end_of_wait(&self) -> bool {
+        let call = self.history.calls.get(&self.taker);
+        call.is_some_and(|call| call.began < call.end_of_wait() && call.end_of_wait() <= self.at)
+    }
+
+    /// Whether the takeover came between the waiter's `refusal` and its request to store a delay,
+    /// and that request was the next thing that the waiter did.
+    fn has_overtaken_delay_after(&self, refusal: &RefusedAttempt) -> bool {
+        let is_later = |process, at| process == refusal.process && at > refusal.at;
+        let request = self.loss.delay_requests.iter().find(|(process, at)| is_later(*process, *at));
+        let next_attempt = self.loss.refusals.iter().find(|it| is_later(it.process, it.at));
+        request.is_some_and(|(_, at)| *at > self.at && next_attempt.is_none_or(|it| it.at > *at))
     }
 
     /// Whether a fault has hit a message of the waiter after its `refusal`, and the takeover came
