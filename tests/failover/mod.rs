@@ -11,6 +11,8 @@ mod default_timeouts;
 mod dissent;
 /// A job that must survive, and whose lock nobody else may get.
 mod healthy_job;
+/// `SENTINEL FAILOVER` to a replica that most Sentinels list as down.
+mod manual_partitions;
 /// Network partitions while nested runs hold the lock.
 mod nested_partitions;
 /// Replicas that Sentinel or the cluster does not list yet.

@@ -4,7 +4,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use super::healthy_job::{HealthyJob, assert_grants_locks};
+use super::healthy_job::{HealthyJob, OTHER_KEY, assert_grants_locks};
 use crate::support::jobs::{KEY, retry_if_stalled};
 use crate::support::sentinels::{MASTER, STALL_THAT_HIDES_A_SENTINEL, Sentinel, SentinelGroup, at};
 use crate::support::server::has;
@@ -41,6 +41,16 @@ fn an_unnamed_sentinel_can_object_while_a_named_one_hangs() {
         let urls = watched.urls_of(1..4);
         (watched, urls)
     });
+}
+
+/// Such a name could hide a cluster, and the answer that there is none must not replace the
+/// Sentinels' list of replicas.
+#[test]
+fn a_lock_with_a_hash_tag_needs_its_confirmation_while_another_replica_is_exempt() {
+    let watched = with_replica_of_priority_0(3);
+    watched.cut_off_replicas();
+    let outcome = at(&watched.urls(), &["-n", "-k", OTHER_KEY, "echo", "ran"]).finish();
+    outcome.stderr_contains("has not confirmed the lock").expect_status(69);
 }
 
 #[test]
@@ -148,15 +158,26 @@ pub(super) fn assert_no_lock_is_lost(set_up: impl Fn() -> (SentinelGroup, String
         wait_for_priority(&watched.sentinels[0], promoted, "1");
         let call = |args: &[&str]| at(&urls, args);
         let job = HealthyJob::start(&call, promoted, &["--ttl", "45s"]);
-        let granted = acquire_during(&urls, || fail_over_to(&watched, promoted));
-        let lost: Vec<_> = granted.iter().filter(|it| !promoted.redis.exists(&it.key)).collect();
-        let tally = format!("{} of {} locks were lost", lost.len(), granted.len());
-        assert!(lost.iter().all(|it| it.stall >= STALL_THAT_HIDES_A_SENTINEL), "{tally}");
-        println!("{tally}");
-        assert_grants_locks(&call);
-        job.assert_survives(promoted);
-        lost.is_empty().then_some(())
+        assert_promoted_has_all_locks(&urls, job, promoted, || fail_over_to(&watched, promoted))
     });
+}
+
+/// Asserts that `promoted` has every lock that was granted during `failover`, and that `job` survives.
+/// Returns `None` if a stall of the machine explains a lost lock.
+pub(super) fn assert_promoted_has_all_locks(
+    urls: &str,
+    job: HealthyJob,
+    promoted: &Server,
+    failover: impl FnOnce() + Send,
+) -> Option<()> {
+    let granted = acquire_during(urls, failover);
+    let lost: Vec<_> = granted.iter().filter(|it| !promoted.redis.exists(&it.key)).collect();
+    let tally = format!("{} of {} locks were lost", lost.len(), granted.len());
+    assert!(lost.iter().all(|it| it.stall >= STALL_THAT_HIDES_A_SENTINEL), "{tally}");
+    println!("{tally}");
+    assert_grants_locks(&|args| at(urls, args));
+    job.assert_survives(promoted);
+    lost.is_empty().then_some(())
 }
 
 fn fail_over_to(watched: &SentinelGroup, replica: &Server) {

@@ -69,6 +69,26 @@ impl Network {
             hosts.iter().map(|host| format!("link set port{host} master far")).collect();
         inside(&self.switch, || ip(&lines));
     }
+
+    /// Drops all packets between `these` hosts and `those`. Any other host still reaches both sides.
+    pub(crate) fn separate(&self, these: &[usize], those: &[usize]) {
+        self.change_black_holes("add", these, those);
+    }
+
+    /// Undoes [`Self::separate`].
+    pub(crate) fn reunite(&self, these: &[usize], those: &[usize]) {
+        self.change_black_holes("delete", these, those);
+    }
+
+    fn change_black_holes(&self, verb: &str, these: &[usize], those: &[usize]) {
+        for (hosts, others) in [(these, those), (those, these)] {
+            let line = |other: &usize| format!("route {verb} blackhole {}", self.address(*other));
+            let lines: Vec<_> = others.iter().map(line).collect();
+            for host in hosts {
+                self.on(*host, || ip(&lines));
+            }
+        }
+    }
 }
 
 /// A network namespace with nothing in it.

@@ -45,7 +45,16 @@ impl Diagnosis<'_, '_> {
             lines.push(Fault::combine_node_faults(&fact, &self.survey.faults()).text);
             lines.push(sentinel_reset_hint(self.master));
         }
+        lines.extend(self.manual_failover());
         (!lines.is_empty()).then(|| lines.join("\n"))
+    }
+
+    fn manual_failover(&self) -> Option<String> {
+        let sentinel = self.survey.address_of(self.census.manual_leader_against_majority()?)?;
+        Some(format!(
+            "Sentinel {sentinel} is carrying out SENTINEL FAILOVER, and may promote a replica that the others list as down; \
+             locks wait until that replica confirms them or the failover ends"
+        ))
     }
 
     fn dissents<'v>(&self, views: impl Iterator<Item = &'v SentinelView>) -> BTreeSet<String> {

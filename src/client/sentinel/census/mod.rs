@@ -199,9 +199,8 @@ impl<'a> AgreeingViews<'a> {
     /// Decides whether a replica can be promoted and so must confirm locks. `replica` has the
     /// descriptions of that replica by all Sentinels.
     ///
-    /// - It is *down* if a majority of all Sentinels reach the master and say that the replica is
-    ///   down, or do not list it while nobody sees it up. No failover can then do without one of
-    ///   these Sentinels.
+    /// - It is *down* if [a majority lists it as down](Self::is_down_for_majority), unless it is the
+    ///   possible [target of a manual failover](Self::manual_leaders_for).
     /// - It is *barred* if a majority of the named Sentinels say that it has priority 0, and
     ///   no Sentinel reaches it and knows another priority. Such a replica is down while its link is
     ///   down.
@@ -214,21 +213,14 @@ impl<'a> AgreeingViews<'a> {
     /// new one lacks. So a replica that a credible dissenter names as the master is neither barred
     /// nor a former master.
     fn eligibility(&self, replica: &[&SentinelInstance]) -> PromotionEligibility {
-        let is_this_replica =
-            |seen: &&SentinelInstance| replica.iter().any(|one| one.is_same_server(seen));
-        let nobody_sees_it = replica.iter().all(|seen| seen.is_down());
-        let is_down = |view: &SentinelView| {
-            let mut seen = view.replicas.iter().filter(is_this_replica).peekable();
-            view.reaches_master
-                && (nobody_sees_it || seen.peek().is_some() && seen.all(SentinelInstance::is_down))
-        };
+        let is_this_replica = |seen: &&SentinelInstance| describes(seen, replica);
         let most_say = |says: fn(&SentinelView, &SentinelInstance) -> bool| {
             let view_says = |view: &SentinelView| {
                 view.replicas.iter().filter(is_this_replica).any(|seen| says(view, seen))
             };
             Quorum::of(self.named_count).is_reached_by(self.count_views(view_says))
         };
-        if Quorum::of(self.sentinel_count()).is_reached_by(self.count_votes(is_down)) {
+        if self.is_down_for_majority(replica) && self.manual_leaders_for(replica).next().is_none() {
             PromotionEligibility::Down
         } else if self.credible_dissenters().any(|view| is_this_replica(&&view.master)) {
             PromotionEligibility::Candidate
@@ -249,6 +241,40 @@ impl<'a> AgreeingViews<'a> {
         } else {
             PromotionEligibility::Candidate
         }
+    }
+
+    /// Whether a majority of all Sentinels reach the master and say that `replica` is down, or do not
+    /// list it while nobody sees it up. No election can then do without one of these Sentinels.
+    fn is_down_for_majority(&self, replica: &[&SentinelInstance]) -> bool {
+        let nobody_sees_it = replica.iter().all(|seen| seen.is_down());
+        let is_down = |view: &SentinelView| {
+            let mut seen = view.replicas.iter().filter(|seen| describes(seen, replica)).peekable();
+            view.reaches_master
+                && (nobody_sees_it || seen.peek().is_some() && seen.all(SentinelInstance::is_down))
+        };
+        Quorum::of(self.sentinel_count()).is_reached_by(self.count_votes(is_down))
+    }
+
+    /// Returns the Sentinels that reach `replica`, and may promote it in a `SENTINEL FAILOVER`. Such
+    /// a failover needs no election, so the majority's view does not count.
+    ///
+    /// Any wider rule ends healthy jobs. One Sentinel may reach a replica that is cut off from the
+    /// master, and a minority has `failover_in_progress` during an election that it cannot win.
+    fn manual_leaders_for(
+        &self,
+        replica: &[&SentinelInstance],
+    ) -> impl Iterator<Item = &'a SentinelView> {
+        self.all_views().chain(self.credible_dissenters()).filter(move |view| {
+            view.manual_failover_targets().any(|seen| describes(seen, replica) && !seen.is_down())
+        })
+    }
+
+    /// Returns a Sentinel whose manual failover makes a replica confirm locks although the majority
+    /// lists that replica as down.
+    pub(super) fn manual_leader_against_majority(&self) -> Option<&'a SentinelView> {
+        let replicas = self.descriptions_by_replica();
+        let mut listed_as_down = replicas.iter().filter(|it| self.is_down_for_majority(it));
+        listed_as_down.find_map(|replica| self.manual_leaders_for(replica).next())
     }
 
     /// Whether a replica seems dead to some Sentinels, but to too few to count as down.
@@ -283,6 +309,11 @@ impl<'a> AgreeingViews<'a> {
         };
         Replicas::new(self.descriptions_by_replica().iter().map(replica).collect())
     }
+}
+
+/// Whether `seen` is the server that has the descriptions in `replica`.
+fn describes(seen: &SentinelInstance, replica: &[&SentinelInstance]) -> bool {
+    replica.iter().any(|one| one.is_same_server(seen))
 }
 
 fn count_among(views: &[&SentinelView], says: impl Fn(&SentinelView) -> bool) -> usize {

@@ -1,6 +1,7 @@
 //! Table tests of what the views of several Sentinels mean together.
 
 use super::{AgreeingViews, SentinelInstance, SentinelView};
+use crate::client::sentinel::view::ManualFailover::{Begun, NamesNewMaster};
 
 /// A word for each replica: its id, its host, and `+` up, `-` silent, `0` priority 0, `m` the
 /// old master or `p` just promoted.
@@ -56,6 +57,31 @@ fn only_a_majority_of_all_sentinels_exempts_a_silent_replica() {
         let replicas = census.with_peers(of_peers.iter().chain(&views[..1]).collect()).replicas();
         let standings: Vec<_> = replicas.all.iter().map(|one| one.eligibility).collect();
         assert_eq!(format!("{standings:?}"), expected, "{named:?} {peers:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_most_list_as_down_must_confirm_only_if_a_manual_failover_may_promote_it() {
+    // The leader's master, its replicas and its failover, and how many replicas must confirm.
+    for (master, replicas, manual_failover, expected) in [
+        ("MM+", "aa+ bb+", None, 1),
+        ("MM+", "aa+ bb+", Some(Begun), 2),
+        ("MM+", "aa+ bb-", Some(Begun), 1),
+        ("bb+", "aa+ MM+", Some(NamesNewMaster), 2),
+        ("bb-", "aa+ MM+", Some(NamesNewMaster), 1),
+        ("aa+", "bb+ MM+", Some(NamesNewMaster), 1),
+        // The others have followed, and `bb` is the old master.
+        ("MM+", "aa+ bb+", Some(NamesNewMaster), 1),
+    ] {
+        let (most, master) = (view(3, "aa+ bb-"), view(3, master).replicas.remove(0));
+        let leader = SentinelView { master, manual_failover, ..view(3, replicas) };
+        let all_named = AgreeingViews::new(3, &[&leader, &most, &most]).unwrap();
+        let one_named = AgreeingViews::new(1, &[&most]).unwrap();
+        for census in [all_named, one_named.with_peers(vec![&leader, &most, &most])] {
+            let is_named = census.manual_leader_against_majority().is_some();
+            let found = (census.replicas().required_confirmations(), is_named);
+            assert_eq!(found, (expected, expected == 2), "{replicas} {manual_failover:?}");
+        }
     }
 }
 
