@@ -2,9 +2,10 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use crate::server::Server;
-use crate::table::quantile;
+use crate::table::{median, quantile};
 
 const TICK: &str = "--schedule @yearly true";
 
@@ -58,6 +59,30 @@ pub(crate) fn show(server: &Server, rounds: usize) {
         };
         row(label, costs.into_iter().map(cell).collect());
     }
+    show_growth_with_names(server, &ours, jobs);
+}
+
+/// Times the alert that names each job beside its pattern, for `jobs` and for ten times as many.
+fn show_growth_with_names(server: &Server, program: &str, jobs: usize) {
+    let [few, many] = [jobs, 10 * jobs].map(|jobs| {
+        server.ask("FLUSHALL");
+        run(program, &format!("-qk model {TICK}"));
+        copy_model(server, jobs);
+        let names: Vec<_> = (1..=jobs).map(|number| format!("job-{number}")).collect();
+        let line = format!("status --failed --overdue * {}", names.join(" "));
+        let time = |_| {
+            let began = Instant::now();
+            assert_eq!(run(program, &line), Some(0), "a green alert");
+            began.elapsed()
+        };
+        let mut times: Vec<_> = (0..ALERTS).map(time).collect();
+        times.sort();
+        median(&times)
+    });
+    println!(
+        "\nThe alert with a pattern and all names: {few:.0} ms for {jobs} jobs, and {many:.0} ms ({:.1} x) for ten times as many",
+        many / few
+    );
 }
 
 #[derive(Clone, Copy)]

@@ -63,11 +63,8 @@ impl LockNames {
     }
 
     pub(crate) fn contains_exact_key(&self, key: &Key) -> bool {
-        self.keys.contains(key)
-            || self
-                .keys
-                .iter()
-                .any(|name| name.slot_number() == Some(1) && name.key_in_redis() == *key)
+        let as_first_slot = || Key::new_unvalidated([key.as_bytes(), b":slot:1"].concat());
+        self.keys.contains(key) || self.keys.contains(&as_first_slot())
     }
 
     /// Returns the stored keys of the locks that the user named in the form `KEY:slot:1`.

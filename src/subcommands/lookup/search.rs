@@ -2,7 +2,7 @@
 
 use crate::client::{Fault, Interrupt, Nodes};
 use crate::clock::BootTime;
-use crate::key::{Key, Pattern};
+use crate::key::{Key, Pattern, PatternSet};
 use crate::lock::{LockSearch, LockSearchResult};
 use crate::protocol::SearchTarget;
 use crate::stderr;
@@ -44,7 +44,8 @@ fn search(
         next_update: BootTime::now() + DELAY_BEFORE_SHOWING_PROGRESS,
         is_shown: false,
     };
-    let mut search = LockSearch::begin(nodes, patterns, sought, interrupt)?;
+    let patterns = PatternSet::new(patterns);
+    let mut search = LockSearch::begin(nodes, &patterns, sought, interrupt)?;
     while search.scan_next_page(nodes, interrupt)? {
         progress.show(search.seen);
     }

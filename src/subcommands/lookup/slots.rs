@@ -182,15 +182,16 @@ fn probe_slots(
     limit: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<(), Fault> {
+    let mut held_numbers = BTreeMap::<_, Vec<_>>::new();
+    for slot in held_slots {
+        held_numbers.entry(slot.without_slot()).or_default().extend(slot.slot_number());
+    }
     loop {
         let mut owners = Vec::new();
         let mut slots = Vec::new();
         for (at, usage) in known.iter().enumerate() {
-            let own = held_slots.iter().filter(|slot| slot.without_slot() == locks[at]);
-            let numbers = usage
-                .iter()
-                .filter_map(|slot_use| slot_use.slots())
-                .chain(own.filter_map(Key::slot_number));
+            let held = held_numbers.get(&locks[at]).into_iter().flatten().copied();
+            let numbers = usage.iter().filter_map(|slot_use| slot_use.slots()).chain(held);
             let wanted = numbers.fold(MIN_SLOTS_TO_PROBE, u32::max);
             for number in (1..=wanted.min(MAX_SLOTS)).skip(usage.len()) {
                 owners.push(at);
