@@ -115,6 +115,28 @@ fn a_second_pause_names_the_first_and_the_longer_one_stays_the_holder() {
 }
 
 #[test]
+fn a_note_never_gives_way_to_an_empty_one_and_the_longer_pause_keeps_its_time() {
+    let server = Server::start();
+    let run_as = |user, line: &str| Run::on(&server, line.split(' ')).env("LOGNAME", user).finish();
+    for (first, second) in [
+        (("long", "--for 4h"), ("noted", "--for 1h --note migration")),
+        (("long", "--for 4h --note="), ("noted", "--for 1h --note migration")),
+        (("noted", "--for 1h --note migration"), ("long", "--for 4h")),
+        (("noted", "--for 1h --note migration"), ("long", "--for 4h --note=")),
+    ] {
+        for (user, options) in [first, second] {
+            let outcome = run_as(user, &format!("pause {options} job"));
+            outcome.check(!outcome.stderr_text().contains("keeps its holder"), "no false claim");
+            outcome.any_output().expect_status(0);
+        }
+        assert_lasts(&server, KEY, 4 * HOUR);
+        let status = run_as("ci", "status --json job");
+        status.stdout_contains("noted@").stdout_contains("migration").expect_status(0);
+        succeed(&server, "resume job");
+    }
+}
+
+#[test]
 fn a_pause_that_has_ended_during_the_wait_is_not_named() {
     let server = Server::start();
     succeed(&server, "pause other");

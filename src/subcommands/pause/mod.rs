@@ -306,7 +306,7 @@ fn report_other_pauses(pausing: &PauseInProgress) {
     }
     for ((who, is_longer), keys) in pauses {
         let JobsSubjectAndVerb { subject, verb } = describe_jobs(keys.into_iter());
-        let kept = if is_longer { ", whose longer pause keeps its holder and note" } else { "" };
+        let kept = if is_longer { ", whose longer pause keeps its time" } else { "" };
         say(&format!(
             "{subject} {verb} already paused by {who}{kept}; resume will lift that pause too"
         ));
