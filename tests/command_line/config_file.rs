@@ -148,22 +148,34 @@ fn colour_codes_from_a_terminal_are_named() {
 
 #[test]
 fn check_warns_of_a_password_anywhere_in_a_file_that_all_can_read() {
-    let server = Server::start();
-    let file = server.dir().join("settings");
+    let [server, other] = [(); 2].map(|()| Server::start_on_port(&[]));
+    let (file, at) = (server.dir().join("settings"), format!("127.0.0.1:{}", server.port()));
+    let warning = format!("{} has a password, and can be read by others", file.display());
     for (text, has_password) in [
-        ("redis://a\nREDLOCK_RUN_PASSWORD=secret", true),
-        ("redis://:secret@a", true),
-        ("'redis://a, rediss://jobs:secret@b'", true),
-        ("unix:///a.sock?password=secret", true),
-        ("redis://a\nREDLOCK_RUN_SENTINEL=redis://:secret@master", true),
-        ("redis://jobs@a\nREDLOCK_RUN_SENTINEL=master", false),
+        (format!("redis://{at}\nREDLOCK_RUN_PASSWORD=secret"), true),
+        (format!("redis://:secret@{at}"), true),
+        (format!("'redis://{at}, redis://jobs:secret@127.0.0.1:{}'", other.port()), true),
+        (format!("{}?password=secret", server.url()), true),
+        (format!("redis://{at}\nREDLOCK_RUN_SENTINEL=redis://:secret@master"), true),
+        (format!("redis://default@{at}\nREDLOCK_RUN_SENTINEL=master"), false),
     ] {
         fs::write(&file, format!("REDLOCK_RUN_URL={text}")).expect("a file");
         for (mode, warns) in [(0o644, has_password), (0o640, false)] {
             chmod(&file, mode);
-            // The address in the environment comes first, so those in the file need not exist.
-            let outcome = Run::on(&server, ["check"]).env("REDLOCK_RUN_CONFIG", &file).finish();
-            outcome.check(outcome.stdout_text().contains("can be read by others") == warns, text);
+            let outcome = Run::without_url(["check"]).env("REDLOCK_RUN_CONFIG", &file).finish();
+            outcome.check(outcome.stdout_text().contains(&warning) == warns, &text);
         }
+    }
+}
+
+#[test]
+fn check_does_not_warn_of_a_readable_config_file_that_it_does_not_use() {
+    let server = Server::start();
+    let file = server.dir().join("settings");
+    fs::write(&file, "REDLOCK_RUN_URL=redis://:secret@other").expect("a file");
+    chmod(&file, 0o644);
+    for run in [Run::without_url(["check", "--url", &server.url()]), Run::on(&server, ["check"])] {
+        let outcome = run.env("REDLOCK_RUN_CONFIG", &file).finish();
+        outcome.check(!outcome.stdout_text().contains("read by others"), "no warning");
     }
 }
