@@ -1,14 +1,14 @@
 //! `examples/queue`, with workers that are killed at random.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::Signal::SIGKILL;
 
+use super::examples::example;
 use crate::support::jobs::write_executable;
 use crate::support::rng::Rng;
-use crate::support::wait::wait_until;
+use crate::support::wait::{SOON, wait_until};
 use crate::support::{JobDir, Run, Running, Server, tools, trials};
 
 /// Processes one task. Appends it to `overlaps` if another task of the same customer is running.
@@ -20,6 +20,69 @@ sleep 0.02
 echo "$1"
 "#;
 
+fn push(server: &Server, tasks: &[String]) {
+    let words = ["RPUSH", "tasks"].into_iter().chain(tasks.iter().map(String::as_str));
+    server.redis.send(&words.collect::<Vec<_>>());
+}
+
+fn start_worker(server: &Server, dir: &JobDir) -> Running {
+    let run = Run::of(example("queue/worker"), ["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
+    run.env("REDLOCK_RUN_TTL", "3s").in_dir(dir.path()).spawn()
+}
+
+fn results(server: &Server) -> Vec<String> {
+    server.redis.query(&["LRANGE", "results", "0", "-1"])
+}
+
+/// The `tasks` of each customer, in their order.
+fn by_customer(tasks: &[String]) -> BTreeMap<&str, Vec<&str>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for (customer, task) in tasks.iter().filter_map(|task| task.split_once(' ')) {
+        all.entry(customer).or_default().push(task);
+    }
+    all
+}
+
+#[test]
+fn each_customers_order_is_kept_while_a_worker_is_killed_and_a_task_always_fails() {
+    if tools::find("redis-cli").is_none() {
+        return;
+    }
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    let work = WORK.replace("sleep", "[ \"$1\" != 'stuck 0' ] || exit 3\nsleep");
+    write_executable(&dir.path().join("work"), &work, 0o755);
+    let stuck: Vec<_> = (0..3000).map(|task| format!("stuck {task}")).collect();
+    // Some tasks are equal, and one customer cannot have a lock.
+    let tasks: Vec<_> = (0..30).map(|task| format!("customer-{} {}", task % 2, task % 9)).collect();
+    let stuck = [&stuck[..], &["no:fence lock".into()]].concat();
+    push(&server, &[&stuck[..], &tasks].concat());
+    let mut workers: Vec<_> = (0..3).map(|_| start_worker(&server, &dir)).collect();
+    wait_until("some tasks are done", SOON, || results(&server).len() >= 5);
+    drop(workers.pop());
+    wait_until("all other tasks are done", 3 * SOON, || results(&server).len() == tasks.len());
+
+    assert_eq!(by_customer(&results(&server)), by_customer(&tasks));
+    let left: Vec<String> = server.redis.query(&["LRANGE", "tasks", "0", "-1"]);
+    assert!(by_customer(&left) == by_customer(&stuck), "the tasks that are held back");
+    assert!(!dir.has("overlaps"), "{}", dir.read("overlaps"));
+}
+
+#[test]
+fn two_customers_that_fail_slowly_do_not_starve_a_worker() {
+    if tools::find("redis-cli").is_none() {
+        return;
+    }
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    write_executable(
+        &dir.path().join("work"),
+        "#!/bin/sh\n[ \"$1\" = 'c 1' ] || ! sleep 1.1\n",
+        0o755,
+    );
+    push(&server, &["a 1", "b 1", "a 2", "c 1"].map(String::from));
+    let _worker = start_worker(&server, &dir);
+    wait_until("the last task is done", SOON, || server.redis.exists("results"));
+}
+
 #[test]
 fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
     if tools::find("redis-cli").is_none() {
@@ -30,16 +93,8 @@ fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
     write_executable(&dir.path().join("work"), WORK, 0o755);
     let tasks: Vec<String> =
         (0..trials(60)).map(|task| format!("customer-{} task {task}", task % 7)).collect();
-    server.redis.send(
-        &[&["RPUSH", "tasks"], &tasks.iter().map(String::as_str).collect::<Vec<_>>()[..]].concat(),
-    );
-    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/queue/worker");
-    let worker = || {
-        let run = Run::of(&example, ["./work"])
-            .env("REDLOCK_RUN_URL", server.tcp_url())
-            .env("REDLOCK_RUN_TTL", "3s");
-        run.in_dir(dir.path()).spawn()
-    };
+    push(&server, &tasks);
+    let worker = || start_worker(&server, &dir);
     let mut workers: Vec<Running> = (0..4).map(|_| worker()).collect();
     let (mut random, mut killed) = (Rng::new(1, 0), 0);
     let queued = || server.redis.query::<u64>(&["LLEN", "tasks"]);
@@ -64,12 +119,7 @@ fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
         }
         survivors.is_empty()
     });
-    let results: Vec<String> = server.redis.query(&["LRANGE", "results", "0", "-1"]);
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for result in &results {
-        *counts.entry(result).or_default() += 1;
-    }
-    assert!(tasks.iter().all(|task| counts.get(task.as_str()) == Some(&1)), "{counts:?}");
+    assert_eq!(by_customer(&results(&server)), by_customer(&tasks));
     assert!(!dir.has("overlaps"), "{}", dir.read("overlaps"));
     let restarted = dir.read("started").lines().count() - tasks.len();
     println!("{} tasks, {killed} workers killed, {restarted} tasks restarted", tasks.len());
