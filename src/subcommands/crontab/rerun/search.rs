@@ -17,7 +17,7 @@ use std::process::{Command, Stdio};
 pub(super) const SYSTEM_CRONTAB: &str = "/etc/crontab";
 pub(super) const SYSTEM_DIRECTORY: &str = "/etc/cron.d";
 
-/// The programs that contain the `crontab` of BusyBox. Alpine has the second for ordinary users.
+/// The programs that contain the `crontab` of busybox(1). Alpine has the second for ordinary users.
 const BUSYBOX_PROGRAMS: [&str; 2] = ["busybox", "bbsuid"];
 
 pub(super) struct Crontab {
@@ -77,7 +77,7 @@ impl HostCrontabs {
     }
 }
 
-/// Whether `program` is a symbolic or a hard link to BusyBox.
+/// Whether `program` is a symbolic or a hard link to busybox(1).
 fn is_busybox(program: &Path) -> bool {
     let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     let Ok(target) = program.canonicalize() else { return false };
