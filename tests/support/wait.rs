@@ -1,4 +1,4 @@
-//! Waiting for conditions. Tests never sleep for a guessed time.
+//! Waiting for conditions, instead of sleeping for a guessed time.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -46,8 +46,7 @@ pub(crate) fn watch_until(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Asserts that `condition` stays true for `length`.
 ///
-/// This is the one place where a test waits for a fixed time: no event shows that something does
-/// *not* happen.
+/// This waits for a fixed time, because no event shows that something does *not* happen.
 #[track_caller]
 pub(crate) fn stays(what: &str, length: Duration, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
