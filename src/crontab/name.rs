@@ -1,5 +1,10 @@
 //! The name of a job within its key.
 //!
+//! The name is that of the program behind any launchers. For an interpreter, it is the script or the
+//! Python module, and for one of the [`TASK_RUNNERS`] or `npm run`, it is the task. The search ends at
+//! an unknown option, and behind a `$VARIABLE` it accepts only a task runner. If the name has other
+//! characters than letters, digits and `-_.`, the job is called `job`.
+//!
 //! People may convert a crontab during each build, so these rules must never give another name for
 //! the same command. Arguments contain secrets, so in case of doubt the name is the program's.
 

@@ -25,7 +25,7 @@ use crate::support::{JobDir, Outcome, Run, Server, tools};
 const HOME: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Other programs that the commands call. Each is replaced by a stub that logs the call.
-const STUBS: [&str; 24] = [
+const STUBS: [&str; 25] = [
     "bin/redis-server",
     "bin/chgrp",
     "bin/chmod",
@@ -50,6 +50,7 @@ const STUBS: [&str; 24] = [
     "collect",
     "load",
     "restart-worker",
+    "start",
 ];
 
 /// Stand-ins for programs that may not be installed, and that must run a command or print
@@ -87,7 +88,7 @@ fn section(path: &str, heading: &str) -> String {
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
-const PROCEDURES: [(&str, &str); 13] = [
+const PROCEDURES: [(&str, &str); 14] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
@@ -99,6 +100,7 @@ const PROCEDURES: [(&str, &str); 13] = [
     ("docs/guide/cron.md", "Add the alert"),
     ("docs/guide/cron.md", "Run a job again"),
     ("docs/reference/schedules.md", "Name every job in the alert"),
+    ("docs/reference/schedules.md", "Add or change a rare job"),
     ("docs/guide/recipes.md", "Report a failure in a pipeline"),
     ("docs/reference/commands.md", "Pause a daemon"),
 ];
