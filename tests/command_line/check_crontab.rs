@@ -77,16 +77,19 @@ fn only_a_terminal_hears_of_lines_that_only_debians_cron_refuses() {
 }
 
 #[test]
-fn a_file_of_too_many_lines_is_refused_before_it_fills_the_memory() {
+fn a_file_of_too_many_or_too_long_lines_is_refused_before_it_fills_the_memory() {
     let dir = JobDir::new();
     for subcommand in ["check-crontab", "convert-crontab --name a"] {
         let run = |input| {
-            let line = format!("{input} >f; ulimit -v 400000; redlock-run {subcommand} f");
+            let line =
+                format!("({input}) 2>/dev/null >f; ulimit -v 400000; redlock-run {subcommand} f");
             Run::of("sh", ["-c", &line]).in_dir(dir.path()).finish()
         };
         for input in ["seq 600000", "seq 100001", r"seq 100001 | tr '\n' '\r'"] {
             run(input).stderr_contains("100,000 lines at most").expect_status(78);
         }
+        let one_line = r"yes 'a;' | head -n 2000000 | tr -d '\n' | sed 's/^/@daily /'";
+        run(one_line).stderr_contains("128 KiB at most").expect_status(78);
         run("seq 100000").any_output().expect_status(1);
     }
 }

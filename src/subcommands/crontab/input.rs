@@ -17,6 +17,10 @@ const MAX_CRONTAB_BYTES: usize = 4 << 20;
 /// A line needs about 500 bytes of memory, so a wrong file of short lines could exhaust a small host.
 const MAX_CRONTAB_LINES: usize = 100_000;
 
+/// Linux passes no longer argument to a shell. A line of short commands needs a hundred times its size
+/// in memory.
+const MAX_LINE_BYTES: usize = 128 << 10;
+
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub(super) struct CrontabInput {
@@ -90,6 +94,8 @@ pub(super) enum InputError {
     TooLarge,
     #[error("a crontab may have {},000 lines at most", MAX_CRONTAB_LINES / 1000)]
     TooManyLines,
+    #[error("a line may have {} KiB at most", MAX_LINE_BYTES >> 10)]
+    LineTooLong,
     #[error("it contains NUL bytes, so it is not a text in UTF-8")]
     NotText,
 }
@@ -114,6 +120,9 @@ pub(super) fn read_text(input: impl Read) -> Result<Vec<u8>, InputError> {
     }
     if lines_of(&text).nth(MAX_CRONTAB_LINES).is_some() {
         return Err(InputError::TooManyLines);
+    }
+    if lines_of(&text).any(|line| line.len() > MAX_LINE_BYTES) {
+        return Err(InputError::LineTooLong);
     }
     Ok(text)
 }

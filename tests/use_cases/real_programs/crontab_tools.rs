@@ -33,10 +33,13 @@ impl Rollout {
         write_executable(&self.dir.path().join(name), &format!("#!/bin/sh\n{code}\n"), 0o755);
     }
 
-    /// Runs the first line of `crontab`, whose command follows this many `columns`.
-    fn run_as_cron(&self, crontab: &str, columns: usize) {
+    /// Runs the first line of `crontab` on the host that has `release`. The command follows this many
+    /// `columns`.
+    fn run_as_cron(&self, release: &str, crontab: &str, columns: usize) {
         let line = crontab.lines().next().expect("a job");
-        self.shell(&line.splitn(columns + 1, ' ').last().expect("a command").replace(r"\%", "%"));
+        let command = line.splitn(columns + 1, ' ').last().expect("a command").replace(r"\%", "%");
+        self.dir.script("job", &format!("hostname {}\n{command}", release.replace('/', "-")));
+        self.shell("unshare --uts sh -e job");
     }
 
     fn keys(&self) -> String {
@@ -60,7 +63,7 @@ fn the_job_of_ansible_keeps_its_key_and_runs_once_during_a_rollout() {
         rollout.program(&format!("{release}/backup"), &format!("echo {release}"));
         rollout.dir.script("task.yml", &task.replace("/srv/shop", release));
         rollout.shell("ansible-playbook play.yml");
-        rollout.run_as_cron(&rollout.dir.read("shop"), 6);
+        rollout.run_as_cron(release, &rollout.dir.read("shop"), 6);
     }
     assert!(rollout.dir.read("shop").contains(RELEASES[1]));
     assert_eq!(rollout.shell("cat releases/*/backup-2*.log"), "releases/1\n");
@@ -87,7 +90,7 @@ fn the_job_of_whenever_keeps_its_key_and_runs_once_during_a_rollout() {
             "(cd {release} && whenever) >crontab && redlock-run check-crontab crontab"
         ));
         assert!(rollout.dir.read("crontab").contains(release));
-        rollout.run_as_cron(&rollout.dir.read("crontab"), 5);
+        rollout.run_as_cron(release, &rollout.dir.read("crontab"), 5);
     }
     assert_eq!(rollout.dir.read("runs"), "1 production db:backup --silent");
     assert_eq!(rollout.keys(), "shop-production-backup\n");
