@@ -116,7 +116,12 @@ fn it_waits_for_the_running_job_although_the_caller_has_another_redis() {
     let job = format!(
         "{RUN} --key a -c 'echo in >>log; until [ -e end ]; do sleep 0.02; done; echo out >>log'"
     );
-    let (host, other) = (Host::with_jobs(&format!("@yearly {job}")), Server::start());
+    let (host, other) = (Host::with_jobs(""), Server::start());
+    // A URL in the crontab would replace the caller's, even if that were passed on.
+    let url = format!("REDLOCK_RUN_URL={}\n", host.server.tcp_url());
+    host.dir.script("conf", &url);
+    let variables = host.variables().replace(&url, "").replace("/dev/null", "./conf");
+    host.dir.script("jobs", &format!("{variables}@yearly {job}\n"));
     let first = host.shell(&job).spawn();
     wait_until("the job runs", SOON, || host.dir.has("log"));
     let rerun = host.rerun("a").env("REDLOCK_RUN_URL", other.url()).spawn();
