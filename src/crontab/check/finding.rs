@@ -44,7 +44,7 @@ pub enum LineFinding {
     File(FileFlaw),
 }
 
-/// What cron stumbles over in the way that a file was saved.
+/// A mistake in how the file was saved, which makes cron misread it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileFlaw {
     ByteOrderMark,

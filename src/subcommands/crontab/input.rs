@@ -17,8 +17,8 @@ const MAX_CRONTAB_BYTES: usize = 4 << 20;
 /// A line needs about 500 bytes of memory, so a wrong file of short lines could exhaust a small host.
 const MAX_CRONTAB_LINES: usize = 100_000;
 
-/// Linux passes no longer argument to a shell. A line of short commands needs a hundred times its size
-/// in memory.
+/// This is also the limit of Linux for one argument, so no shell could get a longer command. A line of
+/// short commands needs a hundred times its size in memory.
 const MAX_LINE_BYTES: usize = 128 << 10;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();

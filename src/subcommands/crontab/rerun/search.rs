@@ -21,7 +21,7 @@ pub(super) const SYSTEM_DIRECTORY: &str = "/etc/cron.d";
 const BUSYBOX_PROGRAMS: [&str; 2] = ["busybox", "bbsuid"];
 
 pub(super) struct Crontab {
-    /// How a message calls this crontab.
+    /// The name of this crontab in messages.
     name: String,
     pub(super) text: Vec<u8>,
     pub(super) format: CrontabFormat,
@@ -34,7 +34,7 @@ impl Crontab {
 }
 
 pub(super) struct HostCrontabs {
-    /// How a message calls the caller's own crontab.
+    /// The name of the caller's own crontab in messages.
     pub(super) name_of_own: String,
     pub(super) readable: Vec<Crontab>,
     /// The name of each other crontab, and why it could not be read.
