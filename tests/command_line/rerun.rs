@@ -227,8 +227,9 @@ fn each_converted_line_is_found_by_its_key_and_runs_its_original_command() {
     let (host, mut rng) = (Host::with_jobs(""), Rng::new(seed, 0));
     host.program("show", r#"printf '[%s]' "$@""#);
     for shell in ["/bin/sh", "/bin/bash"] {
-        let old: Vec<_> =
-            (0..trials(40)).map(|_| format!("show {}", random_command(&mut rng))).collect();
+        // Without `wait`, the output of a background process would arrive only sometimes.
+        let mut command = || random_command(&mut rng).replace("'l &'", "'l & wait'");
+        let old: Vec<_> = (0..trials(40)).map(|_| format!("show {}", command())).collect();
         let lines: Vec<_> = old.iter().map(|command| format!("@yearly {command}\n")).collect();
         host.dir.script("old", &format!("SHELL={shell}\n{}", lines.concat()));
         let new = host.shell("redlock-run convert-crontab --name shop old").finish().stdout_text();
