@@ -17,6 +17,11 @@ pub trait Interrupt {
     fn interrupted(&mut self) -> bool {
         true
     }
+
+    /// The time at which the wait must end, because of an event that has already come.
+    fn deferred_until(&self) -> Option<BootTime> {
+        None
+    }
 }
 
 impl<T: AsFd> Interrupt for T {
@@ -69,6 +74,7 @@ pub(super) fn poll_once(
     until: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> Result<bool, Interrupted> {
+    let until = interrupt.deferred_until().map_or(until, |deferred| deferred.min(until));
     let left = until.saturating_duration_since(BootTime::now());
     // Round the timeout up, or the last millisecond would be spent in a busy loop.
     let timeout =
@@ -79,5 +85,7 @@ pub(super) fn poll_once(
     let any_ready = |polled: &[PollFd<'_>]| polled.iter().any(|fd| fd.any().unwrap_or(false));
     let is_ready = any_ready(&all[..fds.len()]);
     let asks_to_end = any_ready(&all[fds.len()..]);
-    if asks_to_end && interrupt.interrupted() { Err(Interrupted) } else { Ok(is_ready) }
+    let must_end = asks_to_end && interrupt.interrupted()
+        || interrupt.deferred_until().is_some_and(|deferred| BootTime::now() >= deferred);
+    if must_end { Err(Interrupted) } else { Ok(is_ready) }
 }

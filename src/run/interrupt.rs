@@ -2,6 +2,8 @@
 
 use crate::child::{PreparedJob, Signals};
 use crate::client::Interrupt;
+use crate::clock::BootTime;
+use crate::lock::MIN_RELEASE_RETRY_WINDOW;
 use std::os::fd::BorrowedFd;
 
 /// Which fatal signal interrupts a wait.
@@ -9,6 +11,7 @@ use std::os::fd::BorrowedFd;
 pub(super) enum InterruptAt {
     FirstSignal,
     /// For a release, so that a single signal does not leave the lock held until it expires.
+    /// The first signal takes effect too, once [`MIN_RELEASE_RETRY_WINDOW`] has passed.
     SecondSignal,
 }
 
@@ -17,6 +20,7 @@ pub(super) struct SignalInterrupt<'a> {
     signals: &'a mut Signals,
     /// How many more fatal signals must arrive before the wait is interrupted.
     signals_left: u32,
+    began_at: BootTime,
     pub(super) last_signal: Option<i32>,
     /// The prepared job, through which orphaned processes are reaped. It is set only during the
     /// wait for the lock.
@@ -29,7 +33,7 @@ impl<'a> SignalInterrupt<'a> {
             InterruptAt::FirstSignal => 1,
             InterruptAt::SecondSignal => 2,
         };
-        Self { signals, signals_left, last_signal: None, prepared: None }
+        Self { signals, signals_left, began_at: BootTime::now(), last_signal: None, prepared: None }
     }
 
     pub(super) fn reaping_orphans_of(self, prepared: &'a PreparedJob) -> Self {
@@ -52,5 +56,10 @@ impl Interrupt for SignalInterrupt<'_> {
             prepared.reap_orphans();
         }
         self.signals_left == 0
+    }
+
+    fn deferred_until(&self) -> Option<BootTime> {
+        let has_deferred_signal = self.last_signal.is_some() && self.signals_left > 0;
+        has_deferred_signal.then(|| self.began_at + MIN_RELEASE_RETRY_WINDOW)
     }
 }

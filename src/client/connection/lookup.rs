@@ -1,5 +1,6 @@
 //! Looks up a server's IP addresses, with the system's resolver or from the Sentinels.
 
+use crate::client::address::Endpoint;
 use crate::client::fault::Fault;
 use crate::client::replicas::Replicas;
 use crate::escape::escape;
@@ -72,6 +73,16 @@ pub(super) fn lookup_start_fault(error: &io::Error) -> Fault {
             "raise the limit of processes (ulimit -u, or pids.max of the control group)",
         ),
         _ => fault,
+    }
+}
+
+/// Returns the fault for a look-up that has timed out. Redis has not been asked at that point.
+pub(super) fn lookup_timeout_fault(endpoint: &Endpoint, after: Duration) -> Fault {
+    let timed_out = Fault::timed_out(after);
+    match endpoint {
+        Endpoint::Master(_) => Fault::no_answer(format!("{timed_out} while asking the Sentinels")),
+        _ => Fault::no_answer(format!("the name could not be resolved in time: {timed_out}"))
+            .with_hint("check the name servers in /etc/resolv.conf, or raise --connect-timeout"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reading from a connection until the request has its answer, has failed or has timed out.
 
+use super::lookup::lookup_timeout_fault;
 use super::session::{PendingCommand, RawAnswer, ReceiveOutcome};
 use super::{Connection, ConnectionPhase, LockEffect, StepStartAndDeadline, tls};
 use crate::client::fault::{Fault, FaultKind};
@@ -9,7 +10,7 @@ impl Connection {
     /// Connects, sends and receives as far as is possible without blocking, and returns the
     /// request's answer or fault. Returns `None` if there is no answer yet.
     pub(in crate::client) fn advance(&mut self, now: BootTime) -> Option<Result<RawAnswer, Fault>> {
-        self.advance_address_lookup();
+        self.advance_address_lookup(now);
         loop {
             self.advance_connecting(now);
             self.send_queued_request_if_ready(now);
@@ -20,7 +21,7 @@ impl Connection {
                     // hundreds of commands.
                     self.step = StepStartAndDeadline {
                         began_at: now,
-                        deadline: self.limit.min(now + self.timeouts.command),
+                        deadline: self.limit.min(now + self.step_timeout()),
                     };
                     None
                 }
@@ -63,6 +64,7 @@ impl Connection {
                 }
             };
             if let Some(answer) = answer {
+                self.location.trust_redirection();
                 return Some(Ok(answer));
             }
         }
@@ -70,7 +72,13 @@ impl Connection {
 
     fn timeout_fault(&self) -> Fault {
         let after = self.step.deadline.saturating_duration_since(self.step.began_at);
-        let ConnectionPhase::Session(session) = &self.phase else { return Fault::timed_out(after) };
+        let session = match &self.phase {
+            ConnectionPhase::Session(session) => session,
+            ConnectionPhase::LookingUp => {
+                return lookup_timeout_fault(self.location.endpoint(), after);
+            }
+            _ => return Fault::timed_out(after),
+        };
         let fault = if session.stream.is_handshaking() {
             tls::handshake_timeout_fault(after)
         } else {

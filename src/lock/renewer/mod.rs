@@ -66,7 +66,8 @@ impl Renewer {
         let (sender, events) = channel();
         let mut options = options.clone();
         let mut held = held.clone();
-        if nodes.have_replicas() {
+        // A master without replicas, as after a failover, may get one while the job runs.
+        if nodes.can_fail_over() {
             options.timing = options.timing.with_faster_renewals_for_replicas();
             held.lease = options.timing.lease_starting_at(held.lease.since);
         }

@@ -3,7 +3,7 @@
 use super::events::{EventSender, LeaseEvent, NewOwner};
 use super::timer::{RenewalTimer, RenewerTask, Wakeup};
 use crate::client::{
-    Answer, Fault, Interrupted, Nodes, Subscriptions, sleep_until, sleep_until_readable,
+    Answer, Fault, Interrupted, Nodes, Patience, Subscriptions, sleep_until, sleep_until_readable,
 };
 use crate::clock::BootTime;
 use crate::duration::format_duration;
@@ -206,7 +206,7 @@ impl RenewerThread {
             outer_runs: &self.options.outer_runs,
             rejoins: if self.held.joined { &nodes_without_lock } else { &[] },
         };
-        let mut round = nodes.start_round(request, limit);
+        let mut round = nodes.start_round_with_patience(request, limit, Patience::Long);
         nodes.wait_for_answers(&mut round, BootTime::NEVER, &mut self.stop, is_decided)?;
         if count_votes(&round.answers).majority_decision() == Some(true)
             && ttl != ExtendLeaseRequest::CHECK_ONLY

@@ -9,6 +9,9 @@ use std::time::Duration;
 /// A run notices `redlock-run stop` within this time, however long its lease is.
 const MAX_STOP_NOTICE_DELAY: Duration = Duration::from_secs(4);
 
+/// The delays before a deadline shrink no further than this, because each retry opens a connection.
+const LAST_RETRY_DELAY: Duration = Duration::from_millis(50);
+
 /// What becomes of the job if its lease cannot be renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobAtLeaseEnd {
@@ -173,7 +176,15 @@ impl RenewalTimer {
             JobAtLeaseEnd::JobEnds => lease.term_at,
             JobAtLeaseEnd::JobGoesOn => lease.valid_until,
         };
-        self.next_renewal = if now < deadline { deadline.min(now + delay) } else { now + delay };
+        self.next_renewal = if now < deadline {
+            // The failed try's own time counts as delay, and the last tries come closer together,
+            // because Redis may be back just before the deadline.
+            let rest = delay.saturating_sub(now.saturating_duration_since(self.next_renewal));
+            let longest = (deadline.saturating_duration_since(now) / 2).max(LAST_RETRY_DELAY);
+            deadline.min(now + rest.min(longest))
+        } else {
+            now + delay
+        };
         self.failures
     }
 }
@@ -251,14 +262,21 @@ mod tests {
             ("", "4000 timer fails, 4000 timer fails", "Renew Renew-unsubscribed", 4050..=4200),
             (
                 "",
-                "24100 timer fails, 24190 timer fails",
+                "24190 timer fails, 24190 timer fails",
                 "Renew Renew-unsubscribed",
                 24_198..=24_198,
+            ),
+            ("", "4000 timer fails, 5000 timer fails", "Renew Renew-unsubscribed", 5000..=5000),
+            (
+                "",
+                "24078 timer fails, 24078 timer fails",
+                "Renew Renew-unsubscribed",
+                24_138..=24_138,
             ),
             ("", "24198 timer ok", "Quit", 4000..=4000),
             (
                 "goes-on",
-                "29600 timer fails, 29690 timer fails",
+                "29690 timer fails, 29690 timer fails",
                 "Renew Renew-unsubscribed",
                 29_698..=29_698,
             ),

@@ -1,12 +1,15 @@
 //! Releases the lock on all nodes, with retries, and stores the run's records.
+//!
+//! This file sends the tries. `policy` says how long they go on, and `tally` what their answers mean.
 
-use super::retry::MIN_REQUEST_TIMEOUT;
-use super::round::{combined_fault, count_votes_with, vote};
+mod policy;
+pub(super) mod tally;
+
+pub use policy::MIN_RELEASE_RETRY_WINDOW;
+
 use super::wake::wake_next_waiters;
 use crate::backoff::Backoff;
-use crate::client::{
-    Answer, Answers, Denied, Fault, FaultKind, Interrupt, Nodes, Request, sleep_until,
-};
+use crate::client::{Denied, Fault, FaultKind, Interrupt, Nodes, Patience, Request, sleep_until};
 use crate::clock::BootTime;
 use crate::key::{Key, SideKey};
 use crate::protocol::{
@@ -14,18 +17,12 @@ use crate::protocol::{
     drop_next_optional_key,
 };
 use crate::stored::{Ticket, Token};
+use policy::ReleasePolicy;
 use std::time::{Duration, SystemTime};
-
-/// Minimum time for retrying a release. It is short because the job is over and the caller is
-/// waiting.
-const MIN_RELEASE_RETRY_WINDOW: Duration = Duration::from_secs(2);
+use tally::ReleaseTally;
 
 /// The longest delay between two tries.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
-
-/// The longest wait for a cluster that is moving the lock's hash slot. Moving one usually takes
-/// some seconds.
-const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Identifies our hold on one lock, which a release gives back. The hold is exclusive, or is one
 /// reader's share.
@@ -66,8 +63,8 @@ pub enum ReleaseOutcome {
     /// The key was not ours any more: the lock was lost while the job ran.
     Lost,
     /// The lock is released, because a majority no longer has our token. But we cannot tell whether
-    /// the lock was ours until the job ended: some nodes had already lost the token, and the nodes
-    /// that would decide have failed.
+    /// the lock was ours until the job ended. Either some nodes had already lost the token and the
+    /// nodes that would decide have failed, or we do not know whether our own try has removed it.
     Undecided(Fault),
     /// Redis did not confirm the release; at worst the key expires with its TTL.
     Unconfirmed(Fault),
@@ -80,87 +77,6 @@ pub enum TokenRelease {
     /// Redis had forgotten the lock. The release has ended the lock delay that stood in its place.
     EndedDelay,
     Other(ReleaseOutcome),
-}
-
-/// The state of the release on one node.
-#[derive(Clone, Copy, Default)]
-struct NodeReleaseState {
-    /// Whether the lock was ours on this node when it was released.
-    was_ours: Option<bool>,
-    /// A release was sent to this node and has no answer, so that release may have been carried
-    /// out.
-    may_have_executed: bool,
-}
-
-/// What the tries to release the lock have shown so far, with one entry for each node.
-pub(super) struct ReleaseTally(Vec<NodeReleaseState>);
-
-impl ReleaseTally {
-    pub(super) fn new(nodes: usize) -> Self {
-        Self(vec![NodeReleaseState::default(); nodes])
-    }
-
-    /// Returns a new tally for use after several addresses were merged into one cluster, which
-    /// renumbers the nodes. Any of the new nodes may have carried out a release that was sent
-    /// before the merge.
-    fn maybe_released_on_all(nodes: usize) -> Self {
-        Self(vec![NodeReleaseState { was_ours: None, may_have_executed: true }; nodes])
-    }
-
-    fn may_have_released_already(&self) -> bool {
-        self.0.iter().any(|known| known.may_have_executed)
-    }
-
-    /// Whether the lock was ours on the node at `index`, given the earlier tries and this `answer`.
-    /// Returns `None` if that is still unknown.
-    fn was_lock_ours_on_node(
-        &self,
-        index: usize,
-        answer: Option<&Result<Answer<ReleaseReply>, Fault>>,
-    ) -> Option<bool> {
-        let known = self.0[index];
-        known.was_ours.or_else(|| Some(vote(answer?)? || known.may_have_executed))
-    }
-
-    /// Whether we can stop waiting for more answers to the current try, because the outcome is
-    /// certain or every node has answered.
-    pub(super) fn is_decided(&self, answers: &Answers<ReleaseReply>) -> bool {
-        let votes =
-            count_votes_with(answers, |index, answer| self.was_lock_ours_on_node(index, answer));
-        votes.majority_decision().is_some() || votes.open == 0
-    }
-
-    /// Adds the answers of a try. Returns what has become of the lock, or the fault that calls for
-    /// another try.
-    pub(super) fn add_answers(
-        &mut self,
-        answers: Answers<ReleaseReply>,
-    ) -> Result<ReleaseOutcome, Fault> {
-        let votes =
-            count_votes_with(&answers, |index, answer| self.was_lock_ours_on_node(index, answer));
-        let mut faults = Vec::new();
-        for (index, answer) in answers.into_iter().enumerate() {
-            self.0[index].was_ours = self.was_lock_ours_on_node(index, answer.as_ref());
-            if let Some(Err(fault)) = answer {
-                self.0[index].may_have_executed |= fault.may_have_executed;
-                faults.push(fault);
-            }
-        }
-        match votes.majority_decision() {
-            Some(true) => Ok(ReleaseOutcome::Yes),
-            Some(false) => Ok(ReleaseOutcome::Lost),
-            None if votes.has_majority_voted() => Ok(ReleaseOutcome::Undecided(
-                Fault::combine_node_faults("some servers did not have it", &faults),
-            )),
-            None => {
-                let may_have_executed = self.may_have_released_already();
-                Err(Fault {
-                    may_have_executed,
-                    ..combined_fault("too few servers have confirmed it", votes.nodes, faults)
-                })
-            }
-        }
-    }
 }
 
 /// Releases the lock on all nodes, until a majority has confirmed it. If Redis is unreachable,
@@ -183,7 +99,24 @@ pub fn release(
     until: BootTime,
     interrupt: &mut dyn Interrupt,
 ) -> ReleaseOutcome {
-    release_with_reason(ReleaseReason::First, nodes, hold, records, until, interrupt, &mut |_| {})
+    let policy = ReleasePolicy::new(BootTime::now(), until, hold.lasts_until);
+    release_with_reason(ReleaseReason::First, nodes, hold, records, policy, interrupt, &mut |_| {})
+}
+
+/// Like [`release`], for a run whose job has ended. With [`Patience::Long`], the release goes on
+/// while Redis is slow. It reports [`ReleaseOutcome::Undecided`] if an unanswered try could hide
+/// that the lock was lost.
+pub fn release_after_job(
+    nodes: &mut Nodes,
+    hold: HeldLockToRelease<'_>,
+    records: Option<&RunRecords>,
+    until: BootTime,
+    patience: Patience,
+    interrupt: &mut dyn Interrupt,
+) -> ReleaseOutcome {
+    let policy = ReleasePolicy::new(BootTime::now(), until, hold.lasts_until)
+        .after_job(patience, nodes.link_health());
+    release_with_reason(ReleaseReason::First, nodes, hold, records, policy, interrupt, &mut |_| {})
 }
 
 /// Releases a lock that `redlock-run acquire` has taken with `token`. Unlike [`release`], this
@@ -197,12 +130,13 @@ pub fn release_token(
     interrupt: &mut dyn Interrupt,
 ) -> TokenRelease {
     let mut has_ended_delay = false;
+    let hold = HeldLockToRelease::exclusive(key, token);
     let outcome = release_with_reason(
         ReleaseReason::MayBeDone,
         nodes,
-        HeldLockToRelease::exclusive(key, token),
+        hold,
         None,
-        until,
+        ReleasePolicy::new(BootTime::now(), until, hold.lasts_until),
         interrupt,
         &mut |reply| has_ended_delay |= reply.has_ended_delay,
     );
@@ -218,27 +152,18 @@ fn release_with_reason(
     nodes: &mut Nodes,
     hold: HeldLockToRelease<'_>,
     records: Option<&RunRecords>,
-    until: BootTime,
+    mut policy: ReleasePolicy,
     interrupt: &mut dyn Interrupt,
     observe: &mut dyn FnMut(&ReleaseReply),
 ) -> ReleaseOutcome {
-    let now = BootTime::now();
-    let outage = until.max(now + MIN_RELEASE_RETRY_WINDOW);
-    let migration = if hold.lasts_until > now {
-        hold.lasts_until.min(until.max(now + MIGRATION_TIMEOUT))
-    } else {
-        outage
-    };
-    let limits = ReleaseRetryDeadlines {
-        outage,
-        migration: if records.is_some() { migration } else { now },
-    };
+    let with_side_keys =
+        if records.is_some() { policy } else { policy.without_wait_for_migration() };
     let fault = match release_with_retries(
         first_reason,
         nodes,
         hold,
         records,
-        limits,
+        with_side_keys,
         interrupt,
         observe,
     ) {
@@ -248,16 +173,13 @@ fn release_with_reason(
     let saved: Vec<_> = nodes.key_settings().map(|settings| settings.clone()).collect();
     nodes.leave_out_side_keys(&SideKey::ALL);
     let reason = if fault.may_have_executed { ReleaseReason::MayBeDone } else { first_reason };
-    let limits = ReleaseRetryDeadlines {
-        outage: outage.max(BootTime::now() + MIN_RELEASE_RETRY_WINDOW),
-        migration,
-    };
+    policy.restart_retry_window(BootTime::now());
     let without_side_keys = release_with_retries(
         reason,
         nodes,
         HeldLockToRelease { successor: None, ..hold },
         None,
-        limits,
+        policy,
         interrupt,
         observe,
     );
@@ -276,25 +198,15 @@ fn release_with_reason(
     }
 }
 
-/// The deadlines for retrying a release, one for each kind of failure.
-#[derive(Clone, Copy)]
-struct ReleaseRetryDeadlines {
-    /// The deadline while Redis cannot be reached or cannot serve requests.
-    outage: BootTime,
-    /// The deadline while a cluster is migrating the lock's hash slot.
-    migration: BootTime,
-}
-
 fn release_with_retries(
     first_reason: ReleaseReason,
     nodes: &mut Nodes,
     HeldLockToRelease { key, mode, token, successor, .. }: HeldLockToRelease<'_>,
     records: Option<&RunRecords>,
-    limits: ReleaseRetryDeadlines,
+    mut policy: ReleasePolicy,
     interrupt: &mut dyn Interrupt,
     observe: &mut dyn FnMut(&ReleaseReply),
 ) -> ReleaseOutcome {
-    let mut limit = limits.outage;
     let mut backoff = Backoff::new(Duration::from_millis(2), MAX_RETRY_DELAY);
     let mut tally = ReleaseTally::new(nodes.count());
     let mut has_probed_keys = false;
@@ -308,8 +220,9 @@ fn release_with_retries(
             if tally.may_have_released_already() { ReleaseReason::MayBeDone } else { first_reason };
         let request = ReleaseRequest { key, mode, token, reason, records, successor };
         let optional_keys = request.optional_keys();
-        let mut round =
-            nodes.start_round(request, limit.max(BootTime::now() + MIN_REQUEST_TIMEOUT));
+        let sent_at = BootTime::now();
+        let (limit, patience) = policy.next_try(sent_at);
+        let mut round = nodes.start_round_with_patience(request, limit, patience);
         let answered = nodes.wait_for_answers(&mut round, BootTime::NEVER, interrupt, |answers| {
             tally.is_decided(answers)
         });
@@ -319,9 +232,12 @@ fn release_with_retries(
         if round.was_invalidated_by_cluster_discovery() {
             continue;
         }
+        let now = BootTime::now();
+        policy.note_try(nodes.pace(now.saturating_duration_since(sent_at)), now);
+        tally.add_unconfirmed_replies(&round.unconfirmed_replies);
         round.answers.replies().for_each(&mut *observe);
         wake_next_waiters(nodes, key, round.answers.replies().map(|freed| freed.next));
-        let fault = match tally.add_answers(round.answers) {
+        let fault = match tally.add_answers(round.answers, policy.not_ours_after_silence(now)) {
             Ok(released) => {
                 nodes.wait_for_slow_nodes_before_exit(interrupt);
                 return released;
@@ -329,16 +245,14 @@ fn release_with_retries(
             Err(fault) => fault,
         };
         let next = BootTime::now() + backoff.next_delay();
-        let is_migrating = fault.kind == FaultKind::Migrating;
-        if is_migrating {
+        if fault.kind == FaultKind::Migrating {
             // A migration error is an answer, so Redis was reachable just now. If an outage
             // follows, the release gets the full retry time for that outage.
-            limit = limit.max(BootTime::now() + MIN_RELEASE_RETRY_WINDOW);
+            policy.restart_retry_window(BootTime::now());
         }
         if drop_next_optional_key(nodes, optional_keys, &fault) {
             continue;
         }
-        let retry_deadline = if is_migrating { limits.migration } else { limit };
         if fault.kind == FaultKind::Denied(Denied::Key)
             && !std::mem::replace(&mut has_probed_keys, true)
         {
@@ -349,8 +263,8 @@ fn release_with_retries(
                 Ok(Err(_)) => nodes.leave_out_side_keys(&SideKey::ALL),
                 Err(_) => return ReleaseOutcome::Interrupted,
             }
-            limit = limit.max(BootTime::now() + MIN_RELEASE_RETRY_WINDOW);
-        } else if !fault.kind.is_temporary() || next >= retry_deadline {
+            policy.restart_retry_window(BootTime::now());
+        } else if !policy.allows_retry(fault.kind, next) {
             return ReleaseOutcome::Unconfirmed(fault);
         } else if sleep_until(next, interrupt).is_err() {
             return ReleaseOutcome::Interrupted;

@@ -1,0 +1,158 @@
+//! How long a release goes on, and how long each try waits. This file sends nothing and reads no
+//! clock.
+
+use super::tally::NotOursAfterSilence;
+use crate::client::{FaultKind, LinkHealth, Pace, Patience};
+use crate::clock::BootTime;
+use crate::lock::retry::MIN_REQUEST_TIMEOUT;
+use std::time::Duration;
+
+/// Minimum time for retrying a release. It is short because the job is over and the caller is
+/// waiting.
+pub const MIN_RELEASE_RETRY_WINDOW: Duration = Duration::from_secs(2);
+
+/// How long a run's release goes on while Redis is slow. That leaves room for a short try, a
+/// patient one, and one more. `redlock-run release` must not take this long, because `--keep-alive`
+/// would restore the lock meanwhile.
+const SLOW_RELEASE_WINDOW: Duration = Duration::from_secs(15);
+
+/// The longest wait for a cluster that is moving the lock's hash slot. Moving one usually takes
+/// some seconds.
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy)]
+pub(super) struct ReleasePolicy {
+    began_at: BootTime,
+    hold_lasts_until: BootTime,
+    /// The deadline while Redis cannot be reached or cannot serve requests.
+    outage: BootTime,
+    /// The deadline while a cluster is migrating the lock's hash slot.
+    migration: BootTime,
+    /// The deadline while Redis is slow, if this release waits for a slow Redis.
+    slowness: Option<BootTime>,
+    pace: Pace,
+    /// From this time on, an unanswered try could hide that the lock was lost.
+    doubts_from: BootTime,
+}
+
+impl ReleasePolicy {
+    /// The policy of a release that begins `now`, and retries at least until `until`.
+    pub(super) fn new(now: BootTime, until: BootTime, hold_lasts_until: BootTime) -> Self {
+        let outage = until.max(now + MIN_RELEASE_RETRY_WINDOW);
+        let migration = if hold_lasts_until > now {
+            hold_lasts_until.min(until.max(now + MIGRATION_TIMEOUT))
+        } else {
+            outage
+        };
+        Self {
+            began_at: now,
+            hold_lasts_until,
+            outage,
+            migration,
+            slowness: None,
+            pace: Pace::Prompt,
+            doubts_from: BootTime::NEVER,
+        }
+    }
+
+    /// Adapts the policy to a run whose renewals have shown `link`.
+    pub(super) fn after_job(self, patience: Patience, link: LinkHealth) -> Self {
+        let slowness = self.hold_lasts_until.min(self.began_at + SLOW_RELEASE_WINDOW);
+        let trust = if link.is_unanswered { Duration::ZERO } else { MIN_RELEASE_RETRY_WINDOW };
+        Self {
+            slowness: (patience == Patience::Long).then_some(slowness),
+            pace: link.pace,
+            doubts_from: self.began_at + trust,
+            ..self
+        }
+    }
+
+    pub(super) const fn without_wait_for_migration(self) -> Self {
+        Self { migration: self.began_at, ..self }
+    }
+
+    /// Returns the limit and the patience of a try that is sent `now`. Tries are short until Redis
+    /// has been slow, so that a dead connection is replaced soon.
+    pub(super) fn next_try(&self, now: BootTime) -> (BootTime, Patience) {
+        let limit = self.outage.max(now + MIN_REQUEST_TIMEOUT);
+        match (self.slowness, self.pace) {
+            (Some(slowness), Pace::Slow) => (limit.max(slowness), Patience::Long),
+            _ => (limit, Patience::Usual),
+        }
+    }
+
+    /// Notes a try that has ended `now`. Only a slow try earns more time, so a release still ends
+    /// soon if Redis refuses connections.
+    pub(super) fn note_try(&mut self, pace: Pace, now: BootTime) {
+        if let (Some(slowness), Pace::Slow) = (self.slowness, pace) {
+            self.pace = pace;
+            self.outage = self.outage.max(slowness.min(now + MIN_RELEASE_RETRY_WINDOW));
+        }
+    }
+
+    pub(super) fn restart_retry_window(&mut self, now: BootTime) {
+        self.outage = self.outage.max(now + MIN_RELEASE_RETRY_WINDOW);
+    }
+
+    /// Whether a try may be sent at the time `at`, after a fault of this `kind`.
+    pub(super) fn allows_retry(&self, kind: FaultKind, at: BootTime) -> bool {
+        let deadline = if kind == FaultKind::Migrating { self.migration } else { self.outage };
+        kind.is_temporary() && at < deadline
+    }
+
+    pub(super) fn not_ours_after_silence(&self, now: BootTime) -> NotOursAfterSilence {
+        if now < self.doubts_from {
+            NotOursAfterSilence::IsReleased
+        } else {
+            NotOursAfterSilence::MayBeLost
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::NotOursAfterSilence::{IsReleased, MayBeLost};
+    use super::Pace::{Prompt, Slow};
+    use super::Patience::{Long, Usual};
+    use super::{BootTime, Duration, FaultKind, LinkHealth, ReleasePolicy};
+
+    fn at(seconds: u64) -> BootTime {
+        BootTime::from_nanos(0) + Duration::from_secs(seconds)
+    }
+
+    #[test]
+    fn only_a_slow_redis_prolongs_a_release() {
+        // Each try is its pace and its end. The results are the next try, and the end of retries.
+        for (patience, renewal, lease, tries, next_try, end) in [
+            (Long, Prompt, 29, &[][..], (2, Usual), 2),
+            (Long, Prompt, 29, &[(Prompt, 1)], (2, Usual), 2),
+            (Long, Slow, 29, &[], (15, Long), 2),
+            (Long, Prompt, 29, &[(Slow, 1)], (15, Long), 3),
+            (Long, Prompt, 29, &[(Slow, 1), (Prompt, 2)], (15, Long), 3),
+            (Long, Prompt, 29, &[(Slow, 1), (Slow, 11), (Slow, 14)], (15, Long), 15),
+            (Long, Prompt, 6, &[(Slow, 1), (Slow, 5)], (6, Long), 6),
+            (Usual, Slow, 29, &[(Slow, 1)], (2, Usual), 2),
+        ] {
+            let link = LinkHealth { pace: renewal, is_unanswered: false };
+            let mut policy = ReleasePolicy::new(at(0), at(0), at(lease)).after_job(patience, link);
+            for (pace, end) in tries {
+                policy.note_try(*pace, at(*end));
+            }
+            assert_eq!(policy.next_try(at(0)), (at(next_try.0), next_try.1), "{tries:?}");
+            let allowed =
+                [end - 1, end].map(|time| policy.allows_retry(FaultKind::NoAnswer, at(time)));
+            assert_eq!(allowed, [true, false], "{tries:?}");
+        }
+    }
+
+    #[test]
+    fn a_silence_is_harmless_only_if_it_is_short_and_follows_a_good_renewal() {
+        for (is_unanswered, time, meaning) in
+            [(false, 1, IsReleased), (false, 2, MayBeLost), (true, 0, MayBeLost)]
+        {
+            let link = LinkHealth { pace: Prompt, is_unanswered };
+            let policy = ReleasePolicy::new(at(0), at(0), at(29)).after_job(Long, link);
+            assert_eq!(policy.not_ours_after_silence(at(time)), meaning);
+        }
+    }
+}
