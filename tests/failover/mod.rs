@@ -11,6 +11,8 @@ mod default_timeouts;
 mod dissent;
 /// A job that must survive, and whose lock nobody else may get.
 mod healthy_job;
+/// Replicas that are slow, or join later.
+mod lagging_replicas;
 /// `SENTINEL FAILOVER` to a replica that most Sentinels list as down.
 mod manual_partitions;
 /// Network partitions while nested runs hold the lock.

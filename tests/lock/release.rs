@@ -50,7 +50,7 @@ fn foreign_data_at_the_wake_key_is_left_alone() {
 
 /// Guards against a release that hangs after the job has finished (craftcms/cms#11658).
 #[test]
-fn a_release_that_finds_redis_stopped_gives_up_soon_and_keeps_the_jobs_status() {
+fn a_release_that_finds_redis_stopped_gives_up_after_15_seconds_and_keeps_the_jobs_status() {
     let server = Server::start();
     let gate = Gate::new(&server);
     let script = format!("echo $$; {}; exit 3", gate.wait());
@@ -65,8 +65,9 @@ fn a_release_that_finds_redis_stopped_gives_up_soon_and_keeps_the_jobs_status() 
         .stderr_contains("expires in ")
         .stderr_contains(" at the latest")
         .expect_status(3);
-    // The release times out after 2 s; the rest is a margin for a busy machine.
-    stalls::assert_within("time to exit", opened, Duration::from_secs(6));
+    // The release times out after 15 s; the rest is a margin for a busy machine.
+    stalls::assert_within("time to exit", opened, Duration::from_secs(19));
+    assert!(opened.elapsed() > Duration::from_secs(14));
     server.resume();
     // The request is still in the server's socket buffer, so the server executes it now.
     wait_until("the lock is gone", SOON, || !server.redis.exists(KEY));

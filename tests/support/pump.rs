@@ -36,6 +36,8 @@ pub(crate) enum Mode {
     /// Every second connection is delayed by this much in both directions, so a later request on a
     /// new connection can arrive first.
     Overtake(Duration),
+    /// The requests on this many first connections are lost, as if NAT had forgotten those.
+    Forget(usize),
     /// Connections, open and new ones, are reset.
     Reset,
 }
@@ -143,8 +145,8 @@ impl Phase {
 /// State that the two directions of a connection share.
 struct Connection {
     state: Arc<ProxyState>,
-    /// `Mode::Overtake` delays this connection.
-    is_slow: bool,
+    /// Counted from 1.
+    number: usize,
     /// The last bytes came from the client, so further bytes from it belong to the same round trip.
     client_is_sending: AtomicBool,
     /// The part of a command received so far. Used only when commands are replaced.
@@ -155,7 +157,7 @@ struct Connection {
 pub(super) fn connect(client: &Socket, server: &Socket, state: &Arc<ProxyState>) {
     let connection = Arc::new(Connection {
         state: Arc::clone(state),
-        is_slow: state.seen.lock().expect("not poisoned").connections % 2 == 1,
+        number: state.seen.lock().expect("not poisoned").connections,
         client_is_sending: AtomicBool::new(false),
         partial: Mutex::default(),
     });
@@ -184,7 +186,7 @@ impl Connection {
             if !phase.wait_readable(from) {
                 continue;
             }
-            if let (Some(Mode::Overtake(length)), true) = (phase.mode, self.is_slow) {
+            if let (Some(Mode::Overtake(length)), 1) = (phase.mode, self.number % 2) {
                 phase.wait_for_end(Some(length));
             }
             match (&*from).read(&mut buffer) {
@@ -208,8 +210,10 @@ impl Connection {
     fn requests(&self, server: &Socket, bytes: &[u8]) -> io::Result<()> {
         self.count(bytes);
         let phase = self.wait_while(&[Mode::BlackHole])?;
-        if let Some(Mode::DelayRequests(length)) = phase.mode {
-            phase.wait_for_end(Some(length));
+        match phase.mode {
+            Some(Mode::DelayRequests(length)) => phase.wait_for_end(Some(length)),
+            Some(Mode::Forget(count)) if self.number <= count => return Ok(()),
+            _ => {}
         }
         let mut server = server;
         match &*self.state.replaced.lock().expect("not poisoned") {
