@@ -1,7 +1,7 @@
 //! Commands as clients send them: `*N`, then N times `$LENGTH` and text.
 
 /// The length of the first whole command in `bytes`.
-pub(super) fn length_of_command(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn length_of_command(bytes: &[u8]) -> Option<usize> {
     let (parts, mut at) = number_line(bytes, 0)?;
     for _ in 0..parts {
         let (length, start) = number_line(bytes, at)?;

@@ -8,6 +8,7 @@ use crate::escape::escape;
 use crate::lock::options::NotAcquired;
 use crate::protocol::{Occupancy, QueueRank};
 use crate::stored::Occupant;
+use crate::stored::Token;
 use std::fmt;
 use std::time::Duration;
 
@@ -43,8 +44,8 @@ pub(super) enum Step {
     /// Store a lock delay of this length for the holder that Redis has forgotten.
     StoreDelay(Box<Occupancy>, Duration),
     /// Release the lock that one of our earlier attempts still holds on some nodes, and then retry
-    /// as after a split vote. The number is an index into the list of unconfirmed attempts.
-    UndoEarlier(usize),
+    /// as after a split vote.
+    UndoEarlier(Token),
     /// The node with this index already had the value of our own attempt, so two addresses lead to
     /// the same key. Find out whether that node and another node belong to one cluster.
     MergeNodes(usize),

@@ -256,11 +256,15 @@ impl RenewerThread {
                 // Do not restore a lock that we have only joined. The outer run restores that lock,
                 // and our next renewal then joins it again.
                 let may_restore = BootTime::now() >= self.no_restore_before;
+                // A node that has not answered this renewal would only let the repair time out.
+                let lacking: Vec<_> = (0..round.answers.len())
+                    .filter(|index| round.answers[*index].as_ref().and_then(vote) == Some(false))
+                    .collect();
                 if may_restore
-                    && !self.nodes_without_lock.is_empty()
+                    && !lacking.is_empty()
                     && !successful_answers(&round.answers).any(joined)
                 {
-                    self.restore_lock(nodes)?;
+                    self.restore_lock(nodes, &lacking)?;
                 }
                 Ok(RenewalOutcome::Yes)
             }
@@ -269,8 +273,8 @@ impl RenewerThread {
         }
     }
 
-    /// Sets the lock again on nodes that have lost it, while a majority still has it.
-    fn restore_lock(&mut self, nodes: &mut Nodes) -> Result<(), Interrupted> {
+    /// Sets the lock again on the `lacking` nodes, while a majority still has it.
+    fn restore_lock(&mut self, nodes: &mut Nodes, lacking: &[usize]) -> Result<(), Interrupted> {
         let request = RepairLockRequest {
             key: &self.options.slots[self.held.slot],
             mode: &self.options.mode,
@@ -281,7 +285,7 @@ impl RenewerThread {
             newest: None,
         };
         let mut round = nodes.start_round_on_nodes(request, self.held.lease.term_at, |index| {
-            self.nodes_without_lock.contains(&index)
+            lacking.contains(&index)
         });
         nodes.wait_for_answers(&mut round, BootTime::NEVER, &mut self.stop, |_| false)?;
         let restored = |index: &usize| match &round.answers[*index] {

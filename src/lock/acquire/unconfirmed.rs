@@ -1,0 +1,70 @@
+//! Remembers the attempts whose undo some node has not confirmed, so that a run recognises its own
+//! value if such an attempt gets the key late. This file sends nothing and reads no clock.
+//!
+//! A standby makes attempts for months, so most must be forgotten. A forgotten attempt that gets
+//! the key costs only time, because the key then stays until its TTL ends.
+
+use crate::stored::Token;
+use std::collections::VecDeque;
+
+/// How many attempts each of the two lists keeps.
+const CAPACITY: usize = 128;
+
+/// How many attempts count as the beginning of a stall.
+const EARLY_ATTEMPTS: usize = 8;
+
+#[derive(Default)]
+pub(in crate::lock) struct UnconfirmedAttempts {
+    /// The first attempts of each stall. Later attempts must not displace them, because a server
+    /// that resumes gives the key to the oldest request.
+    early: VecDeque<Token>,
+    others: VecDeque<Token>,
+    /// How many nodes gave no reply to the latest attempt.
+    silent_nodes: usize,
+    /// How many attempts were added since that number last grew.
+    added_in_stall: usize,
+}
+
+impl UnconfirmedAttempts {
+    pub(super) const fn note_silent_nodes(&mut self, count: usize) {
+        if count > self.silent_nodes {
+            self.added_in_stall = 0;
+        }
+        self.silent_nodes = count;
+    }
+
+    pub(super) fn add(&mut self, token: Token) {
+        let is_early = self.added_in_stall < EARLY_ATTEMPTS;
+        let list = if is_early { &mut self.early } else { &mut self.others };
+        if list.len() == CAPACITY {
+            list.pop_front();
+        }
+        list.push_back(token);
+        self.added_in_stall = self.added_in_stall.saturating_add(1);
+    }
+
+    pub(super) fn contains(&self, token: Token) -> bool {
+        self.early.contains(&token) || self.others.contains(&token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CAPACITY, Token, UnconfirmedAttempts};
+
+    #[test]
+    fn the_list_is_bounded_and_keeps_both_ends_of_a_stall() {
+        // Before the stall, one server is always slower than the others, or only every other time.
+        for silent_before in [[1, 1], [0, 1]] {
+            let mut attempts = UnconfirmedAttempts::default();
+            let before = silent_before.into_iter().cycle().take(3000);
+            for (number, silent) in (0..).zip(before.chain([3; 3000])) {
+                attempts.note_silent_nodes(silent);
+                attempts.add(Token::from(number));
+            }
+            assert!(attempts.early.len() + attempts.others.len() <= 2 * CAPACITY);
+            let kept = [3000, 4000, 5999].map(|number| attempts.contains(Token::from(number)));
+            assert_eq!(kept, [true, false, true]);
+        }
+    }
+}
