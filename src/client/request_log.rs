@@ -45,10 +45,10 @@ impl RequestLog {
     pub(super) fn log_answer(&mut self, received: &Result<RawAnswer, Fault>) {
         let Some(LoggedRequest { description, since }) = self.0.take() else { return };
         let outcome = match received {
-            Ok(RawAnswer { unconfirmed: Some(fault), reply, .. }) => {
-                format!("{}, but {fault}", describe_reply(reply))
-            }
-            Ok(answer) => describe_reply(&answer.reply),
+            Ok(RawAnswer { reply, confirmation, .. }) => match confirmation.replica_fault() {
+                Some(fault) => format!("{}, but {fault}", describe_reply(reply)),
+                None => describe_reply(reply),
+            },
             Err(fault) => format!("failed ({fault})"),
         };
         debug!("{description}: {outcome} after {} ms", millis_since(since));

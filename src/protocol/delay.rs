@@ -3,7 +3,7 @@
 
 use super::script::DELAY;
 use super::{COMMANDS_TO_HOLD, Occupancy, split_first_word};
-use crate::client::{Fault, Request};
+use crate::client::{Fault, LockEffect, Request};
 use crate::duration::whole_millis;
 use crate::key::{Key, NodeKeySettings};
 use redis::{Cmd, Value};
@@ -54,5 +54,9 @@ impl Request for StoreLockDelayRequest<'_> {
 
     fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
         (self.key, COMMANDS_TO_HOLD)
+    }
+
+    fn effect(&self) -> LockEffect {
+        LockEffect::None
     }
 }

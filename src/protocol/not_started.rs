@@ -3,7 +3,7 @@
 
 use super::COMMANDS_TO_HOLD;
 use super::script::{RECORD_NOT_STARTED, to_json};
-use crate::client::{Fault, Request};
+use crate::client::{Fault, LockEffect, Request};
 use crate::duration::whole_millis;
 use crate::key::{Key, NodeKeySettings};
 use crate::schedule::ScheduledTick;
@@ -42,5 +42,9 @@ impl Request for RecordNotStarted<'_> {
 
     fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
         (self.key, COMMANDS_TO_HOLD)
+    }
+
+    fn effect(&self) -> LockEffect {
+        LockEffect::None
     }
 }

@@ -2,7 +2,7 @@
 
 use super::script::{RECORD_START, to_json};
 use super::{COMMANDS_TO_HOLD, reply_text};
-use crate::client::{Fault, Request};
+use crate::client::{Fault, LockEffect, Request};
 use crate::duration::whole_millis;
 use crate::key::{Key, NodeKeySettings};
 use crate::schedule::Period;
@@ -43,5 +43,9 @@ impl Request for RecordStart<'_> {
 
     fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
         (self.key, COMMANDS_TO_HOLD)
+    }
+
+    fn effect(&self) -> LockEffect {
+        LockEffect::None
     }
 }

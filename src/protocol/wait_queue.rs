@@ -2,7 +2,7 @@
 
 use super::script::{LEAVE_QUEUE, WAKE_WAITERS};
 use super::{COMMANDS_TO_HOLD, YesNoRequest, reply_text, split_first_word};
-use crate::client::{Fault, Request};
+use crate::client::{Fault, LockEffect, Request};
 use crate::duration::whole_millis;
 use crate::key::{Key, NodeKeySettings};
 use crate::stored::Ticket;
@@ -145,6 +145,10 @@ impl Request for LeaveQueueRequest<'_> {
 
     fn required_permissions(&self) -> (&Key, &'static [&'static str]) {
         (self.key, COMMANDS_TO_HOLD)
+    }
+
+    fn effect(&self) -> LockEffect {
+        LockEffect::None
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reading from a connection until the request has its answer, has failed or has timed out.
 
 use super::lookup::lookup_timeout_fault;
+use super::node_kind::ReplicaList;
 use super::session::{PendingCommand, RawAnswer, ReceiveOutcome};
 use super::{Connection, ConnectionPhase, LockEffect, StepStartAndDeadline, tls};
 use crate::client::fault::{Fault, FaultKind};
@@ -25,7 +26,9 @@ impl Connection {
                     };
                     None
                 }
-                Ok(ReceiveOutcome::RawAnswer(answer)) => Some(answer),
+                Ok(ReceiveOutcome::RawAnswer(answer)) => {
+                    Some(self.replica_confirmation(now)?.waive_if_allowed(answer))
+                }
                 Ok(ReceiveOutcome::Cluster(reply)) => {
                     self.location.update_cluster(&reply, now);
                     self.replica_confirmation(now)?.start_waiting_if_required()
@@ -37,14 +40,14 @@ impl Connection {
                     self.replica_confirmation(now)?.answer_if_nonempty_replicas_confirmed(reply)
                 }
                 Ok(ReceiveOutcome::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
-                    if self.location.in_cluster == Some(true)
+                    if self.location.kind.is_cluster()
                         || self.effect == LockEffect::ChangesOthersData =>
                 {
                     // Go on without confirmation by replicas, because two kinds of existing users
                     // lack the permission for WAIT. In a cluster, the ACL that earlier versions
                     // recommended does not allow WAIT. With Sentinel, a user who only stops jobs or
                     // frees locks did not need WAIT.
-                    self.location.stop_requiring_replicas(now);
+                    self.location.kind.set_list(ReplicaList::Refused { at: now });
                     self.replica_confirmation(now)?.start_waiting_if_required()
                 }
                 Ok(ReceiveOutcome::WaitRefused(fault)) => {

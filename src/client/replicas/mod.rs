@@ -6,8 +6,10 @@
 //! a replica that does not matter could confirm in place of one that does. `INFO replication` tells
 //! the replicas apart. Without that command, all replicas that may be connected must confirm.
 
+mod confirmation;
 mod links;
 
+pub(super) use confirmation::{Confirmation, Gap, Waiver};
 pub(super) use links::{ConnectedReplica, LinkAddress, ReplicaAcks};
 
 use super::address::Endpoint;
