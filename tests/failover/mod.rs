@@ -11,8 +11,12 @@ mod default_timeouts;
 mod dissent;
 /// A job that must survive, and whose lock nobody else may get.
 mod healthy_job;
+/// Requests whose replies do not show that the server belongs to a cluster.
+mod hidden_cluster;
 /// Replicas that are slow, or join later.
 mod lagging_replicas;
+/// A cluster's only replica loads a full sync.
+mod loading_replica;
 /// `SENTINEL FAILOVER` to a replica that most Sentinels list as down.
 mod manual_partitions;
 /// Network partitions while nested runs hold the lock.

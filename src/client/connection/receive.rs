@@ -37,7 +37,9 @@ impl Connection {
                     self.replica_confirmation(now)?.answer_if_replicas_confirmed()
                 }
                 Ok(ReceiveOutcome::Shards(reply)) => {
-                    self.replica_confirmation(now)?.answer_if_nonempty_replicas_confirmed(reply)
+                    let effect = self.effect;
+                    self.replica_confirmation(now)?
+                        .answer_if_nonempty_replicas_confirmed(reply, effect)
                 }
                 Ok(ReceiveOutcome::WaitRefused(Fault { kind: FaultKind::Denied(_), .. }))
                     if self.location.kind.is_cluster()

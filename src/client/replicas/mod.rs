@@ -13,11 +13,15 @@ pub(super) use confirmation::{Confirmation, Gap, Waiver};
 pub(super) use links::{ConnectedReplica, LinkAddress, ReplicaAcks};
 
 use super::address::Endpoint;
+use super::connection::LockEffect;
 use super::fault::{Fault, FaultKind};
 
 /// The hint for a server that lacks a command with which replicas confirm a lock.
 pub(super) const REPLICAS_CANNOT_CONFIRM_HINT: &str = "replicas can confirm a lock only with WAIT, and in a cluster with CLUSTER NODES; \
     use a Redis that has them, several independent servers, or fencing tokens";
+
+const FULL_SYNC_HINT: &str =
+    "new locks wait until a replica of this master has finished its full sync";
 
 /// Whether a replica can be promoted to master, which decides whether it must confirm a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,22 +173,33 @@ impl Replicas {
         self
     }
 
-    /// Exempts the cluster replicas with the given `ids` from confirming locks. These replicas have
-    /// no data yet, so they cannot be elected master. The ids come from the cluster's gossip, which
-    /// may be some seconds old. So they are trusted only if the master sees at least as many
-    /// replicas in a full sync.
-    pub(super) fn exempt_empty_replicas(&mut self, ids: &[String], acks: &ReplicaAcks) {
+    /// Exempts the cluster replicas with the given `ids`, which have no data yet, from confirming a
+    /// request with this `effect`. The ids come from the cluster's gossip, which may be some seconds
+    /// old. So they are trusted only if the master sees at least as many replicas in a full sync.
+    ///
+    /// Such a replica can finish loading without its master, and is then elected if no other replica
+    /// is ahead of it. So a new lock needs another candidate. Other requests do not, because each
+    /// long sync would otherwise terminate all jobs.
+    pub(super) fn exempt_empty_replicas(
+        &mut self,
+        ids: &[String],
+        acks: &ReplicaAcks,
+        effect: LockEffect,
+    ) {
         let is_empty = |replica: &Replica| {
             replica.eligibility == PromotionEligibility::Candidate
                 && replica.id.as_ref().is_some_and(|id| ids.contains(id))
         };
-        if self.all.iter().filter(|replica| is_empty(replica)).count()
-            <= acks.syncing_replica_count()
-        {
-            self.all
-                .iter_mut()
-                .filter(|replica| is_empty(replica))
-                .for_each(|replica| replica.eligibility = PromotionEligibility::Down);
+        let empty = self.all.iter().filter(|replica| is_empty(replica)).count();
+        if empty > acks.syncing_replica_count() {
+            return;
+        }
+        if effect == LockEffect::Sets && empty == self.required_confirmations() {
+            self.doubt = Some(FULL_SYNC_HINT.to_owned());
+            return;
+        }
+        for replica in self.all.iter_mut().filter(|replica| is_empty(replica)) {
+            replica.eligibility = PromotionEligibility::Down;
         }
     }
 
