@@ -173,6 +173,10 @@ impl Reader {
         let mut lines =
             lines.replace("sleep 600", "nap 600").replace("pgrep -x sleep", "pgrep -x nap");
         lines = lines.replace("--splay 30s", "--splay 1s").replace("/srv/shop/backup", "backup");
+        lines = lines.replace(
+            "export REDLOCK_RUN_URL=redis://redis.example.com:6379",
+            "export REDLOCK_RUN_URL=$URL",
+        );
         for name in ["redis1", "redis2", "redis3"] {
             // There is only one server, so it replaces all three addresses.
             lines = lines.replace(
