@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 use nix::sys::signal::Signal::SIGKILL;
 
 use crate::support::cluster::Cluster;
-use crate::support::jobs::KEY;
+use crate::support::flavour::Flavour;
+use crate::support::jobs::{KEY, SLEEPS};
 use crate::support::sentinels::Sentinel;
 use crate::support::server::{SYNCS_AT_ONCE, free_port};
 use crate::support::wait::SOON;
@@ -53,6 +54,29 @@ fn check_says_what_follows_in_a_cluster_without_wait() {
     outcome
         .stdout_contains("has no WAIT: no replica confirms a lock, so after a failover two jobs")
         .expect_status(1);
+}
+
+#[test]
+fn the_hint_for_one_address_with_replicas_ends_a_job_on_the_old_master() {
+    let master = Server::start_on_port(&SYNCS_AT_ONCE);
+    let replica = Server::start_on_port(&["--replicaof", "127.0.0.1", &master.port().to_string()]);
+    wait_until("the replica is online", SOON, || {
+        master.redis.query::<String>(&["INFO"]).contains("state=online")
+    });
+    Run::without_url(["check", "--command-timeout", "10s", "--url", &master.url()])
+        .finish()
+        .stdout_contains("a job keeps renewing on an old master")
+        .stdout_contains("min-replicas-to-write 1")
+        .expect_status(1);
+    if !Flavour::Redis7.needed_to("be sure to apply min-replicas-to-write to scripts") {
+        return;
+    }
+    master.redis.send(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    let mut run = Run::on(&master, ["--ttl", "5s", "-k", KEY, "-c", SLEEPS]).spawn();
+    let job = run.job();
+    replica.redis.send(&["REPLICAOF", "NO", "ONE"]);
+    run.finish().stderr_contains("NOREPLICAS").any_output().expect_status(79);
+    assert!(job.is_dead());
 }
 
 #[test]
