@@ -65,6 +65,27 @@ fn a_wait_for_a_free_lock_ends_after_the_job_and_leaves_no_record() {
 }
 
 #[test]
+fn a_pause_of_the_workers_waits_for_their_tasks_and_holds_back_the_next() {
+    let text = section("docs/guide/recipes.md", "Process a queue, one task per customer at a time");
+    let commands: Vec<_> = text.split('`').filter(|it| it.starts_with("redlock-run ")).collect();
+    let [prefix, pause] = commands[..] else { panic!("{commands:?}") };
+    let task = |customer| format!("{prefix} redlock-run --no-trace -n --key {customer} ./import");
+    let reader = Reader::new();
+    reader.put("import", WORKS);
+    let [first, second] = ["a", "b"].map(|customer| working(&reader, &task(customer)));
+    let pause = reader.shell(&format!("{pause} && test -e ends")).spawn();
+    wait_for_a_waiter(&reader, "workers");
+    let_finish(&reader, [first, second, pause]);
+
+    let third = reader.shell(&task("c")).spawn();
+    wait_for_a_waiter(&reader, "workers");
+    assert_eq!(starts(&reader), 2);
+    reader.run("redlock-run resume workers").any_output().expect_status(0);
+    let_finish(&reader, [third]);
+    assert_eq!(starts(&reader), 3);
+}
+
+#[test]
 fn a_burst_of_triggers_causes_one_further_run() {
     let (reader, lines) = (Reader::new(), recipe("Collapse a burst of triggers"));
     reader.put("reindex", WORKS);
