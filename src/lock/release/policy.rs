@@ -24,6 +24,8 @@ const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct ReleasePolicy {
     began_at: BootTime,
     hold_lasts_until: BootTime,
+    /// Until this time the caller waits for a failover, because it has a tick to record.
+    awaits_failover_until: BootTime,
     /// The deadline while Redis cannot be reached or cannot serve requests.
     outage: BootTime,
     /// The deadline while a cluster is migrating the lock's hash slot.
@@ -47,6 +49,7 @@ impl ReleasePolicy {
         Self {
             began_at: now,
             hold_lasts_until,
+            awaits_failover_until: until,
             outage,
             migration,
             slowness: None,
@@ -75,8 +78,13 @@ impl ReleasePolicy {
     /// has been slow, so that a dead connection is replaced soon.
     pub(super) fn next_try(&self, now: BootTime) -> (BootTime, Patience) {
         let limit = self.outage.max(now + MIN_REQUEST_TIMEOUT);
-        match (self.slowness, self.pace) {
-            (Some(slowness), Pace::Slow) => (limit.max(slowness), Patience::Long),
+        let (Some(slowness), Pace::Slow) = (self.slowness, self.pace) else {
+            return (limit, Patience::Usual);
+        };
+        // Only a new try finds a new master, so a hung one must not get all of the time.
+        match self.awaits_failover_until.saturating_duration_since(now) {
+            Duration::ZERO => (limit.max(slowness), Patience::Long),
+            left if left > MIN_RELEASE_RETRY_WINDOW => (now + left / 2, Patience::Long),
             _ => (limit, Patience::Usual),
         }
     }
@@ -143,6 +151,14 @@ mod tests {
                 [end - 1, end].map(|time| policy.allows_retry(FaultKind::NoAnswer, at(time)));
             assert_eq!(allowed, [true, false], "{tries:?}");
         }
+    }
+
+    #[test]
+    fn the_release_of_a_tick_leaves_time_to_find_a_new_master() {
+        let link = LinkHealth { pace: Slow, is_unanswered: false };
+        let policy = ReleasePolicy::new(at(0), at(9), at(8)).after_job(Long, link);
+        let tries = [1, 5, 7].map(|time| policy.next_try(at(time)));
+        assert_eq!(tries, [(at(5), Long), (at(7), Long), (at(9), Usual)]);
     }
 
     #[test]
