@@ -6,8 +6,8 @@ use nix::sys::signal::Signal;
 
 use super::faults::refused;
 use crate::support::jobs::{KEY, holding, sh};
-use crate::support::wait::stays;
-use crate::support::{Proxy, Server};
+use crate::support::wait::{SOON, stays};
+use crate::support::{Mode, Proxy, Server, wait_until};
 
 /// The errors for a refused command from Envoy, Codis, Predixy, Redis Cluster Proxy, Tair (two) and
 /// Redis (two). `{}` stands for the command's name.
@@ -74,4 +74,17 @@ fn a_waiter_does_not_busy_loop_if_blpop_returns_at_once() {
     holder.signal(Signal::SIGTERM);
     waiter.wait_for_stdout("mine\n");
     waiter.finish().any_output().expect_status(0);
+}
+
+#[test]
+fn a_lock_is_restored_behind_a_proxy_that_was_down_and_hangs_up_on_cluster_nodes() {
+    let servers = [(); 3].map(|()| Server::start());
+    let proxy = Proxy::on_port(&servers[2]);
+    // Redis takes this word for an HTTP request, and closes the connection without a reply.
+    proxy.replace("CLUSTER", &["POST"]);
+    proxy.set(Mode::Reset);
+    let urls = format!("{} {} {}", servers[0].url(), servers[1].url(), proxy.url());
+    let _holder = holding(&servers[0], &["--url", &urls, "--no-trace", "--ttl", "8s"]);
+    proxy.set(Mode::Pass);
+    wait_until("the lock is restored", SOON, || servers[2].redis.exists(KEY));
 }

@@ -63,6 +63,10 @@ impl Connection {
                     return Some(Err(fault));
                 }
                 Err(fault) => {
+                    if let ConnectionPhase::Session(session) = &self.phase {
+                        self.wants_cluster_probe =
+                            session.awaits_reply_to(&PendingCommand::ClusterNodes);
+                    }
                     let fault = self.leave_failed_server(fault);
                     self.close();
                     return Some(Err(fault));
