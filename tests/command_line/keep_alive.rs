@@ -11,7 +11,9 @@ use serde_json::Value;
 use crate::support::bash::Bash;
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::{SOON, stays};
-use crate::support::{JobDir, Process, Run, Running, Server, container, proc, wait_until};
+use crate::support::{
+    JobDir, Mode, Process, Proxy, Run, Running, Server, container, proc, wait_until,
+};
 
 const ACQUIRE: &str = "redlock-run acquire --keep-alive --ttl 1h job";
 
@@ -81,6 +83,17 @@ fn the_process_exits_when_redis_has_been_away_for_a_lease() {
     let lock = KeptAlive::by(shell(&server, ACQUIRE), &server, KEY);
     server.kill();
     wait_until("the process has ended", SOON, || lock.process.is_dead());
+}
+
+#[test]
+fn the_process_regains_its_lease_over_a_slow_link() {
+    let server = Server::start();
+    let proxy = Proxy::on_port(&server);
+    let kept =
+        KeptAlive::by(shell(&server, ACQUIRE).env("REDLOCK_RUN_URL", proxy.url()), &server, KEY);
+    server.redis.send(&["PEXPIRE", KEY, "600000"]);
+    proxy.set(Mode::Delay(Duration::from_millis(1300)));
+    stays("the process goes on", 2 * BEYOND_A_LEASE, || !kept.process.is_dead());
 }
 
 #[test]
