@@ -13,7 +13,7 @@ use nix::sys::termios::LocalFlags;
 use crate::support::bash::Bash;
 use crate::support::proc::{open_files, status_field};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Client, Mode, Outcome, Process, Proxy, Run, Server, wait_until};
+use crate::support::{Client, Mode, Outcome, Process, Proxy, Run, Server, program, wait_until};
 
 /// Applies `assertion` to a run of `sh -c script`, and returns its panic message.
 fn failure_of(script: &str, assertion: fn(Outcome)) -> String {
@@ -229,4 +229,27 @@ fn a_run_does_not_inherit_the_test_runners_ignored_or_blocked_signals() {
     let test_name = "harness::a_run_starts_with_no_signal_ignored_or_blocked";
     let run = Run::of("bash", ["-c", start, "bash", tests, "--exact", test_name]);
     run.finish().stdout_contains("1 passed").expect_status(0);
+}
+
+#[test]
+fn a_test_program_is_selected_like_any_other_test() {
+    for (args, is_selected) in [
+        ("", true),
+        ("--test-threads 4", true),
+        ("--test-threads=4 tls", false),
+        ("--color never --format terse -Z unstable-options", true),
+        ("--logfile fuzz tls", false),
+        ("--nocapture tls", false),
+        ("tls fu", true),
+        ("--skip tls", true),
+        ("--skip fuzz", false),
+        ("fuzz --skip=fu", false),
+        ("--exact fu", false),
+        ("--exact fuzz --skip fu", true),
+        ("--ignored", false),
+        ("--include-ignored", true),
+    ] {
+        let words: Vec<_> = args.split_whitespace().collect();
+        assert_eq!(program::passes_filters("fuzz", &words), is_selected, "{args}");
+    }
 }

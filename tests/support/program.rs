@@ -42,24 +42,41 @@ pub(crate) fn current_exe() -> String {
     path.to_str().expect("a UTF-8 path").to_owned()
 }
 
+/// The options of Rust's test harness whose value may be the next word, apart from `--skip`.
+const OPTIONS_WITH_VALUE: [&str; 6] =
+    ["--color", "--format", "--logfile", "--shuffle-seed", "--test-threads", "-Z"];
+
 /// Whether the arguments of `cargo test` select the test program `name`. With `--list`, prints the
-/// name and returns false.
+/// name of a selected program and returns false.
 pub(crate) fn is_selected(name: &str, args: &[&str]) -> bool {
-    if args.contains(&"--ignored") {
+    if !passes_filters(name, args) {
         return false;
     }
     if args.contains(&"--list") {
         println!("{name}: test");
         return false;
     }
-    let mut filters = args.iter().filter(|word| !word.starts_with('-')).peekable();
-    let all = filters.peek().is_none();
-    let is_selected = all || filters.any(|filter| name.contains(filter));
-    if is_selected {
-        // `scripts/test` counts the program as one test.
-        println!("running the test program {name}");
+    // `scripts/test` counts the program as one test.
+    println!("running the test program {name}");
+    true
+}
+
+/// Whether Rust's test harness would choose a test that is called `name` and is not ignored.
+pub(crate) fn passes_filters(name: &str, args: &[&str]) -> bool {
+    let (mut wanted, mut skipped) = (Vec::new(), Vec::new());
+    let mut words = args.iter().copied();
+    while let Some(word) = words.next() {
+        match word {
+            "--ignored" => return false,
+            "--skip" => skipped.extend(words.next()),
+            _ if OPTIONS_WITH_VALUE.contains(&word) => _ = words.next(),
+            _ if word.starts_with('-') => skipped.extend(word.strip_prefix("--skip=")),
+            _ => wanted.push(word),
+        }
     }
-    is_selected
+    let is_exact = args.contains(&"--exact");
+    let matches = |filter: &&str| if is_exact { name == *filter } else { name.contains(filter) };
+    (wanted.is_empty() || wanted.iter().any(matches)) && !skipped.iter().any(matches)
 }
 
 static STOP: AtomicBool = AtomicBool::new(false);
