@@ -19,6 +19,7 @@ use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Run, Server, wait_until};
 
 #[test]
+#[ignore = "make compat"]
 fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
     for old in releases() {
         let server = Server::start_on_port(&[]);
@@ -53,6 +54,7 @@ fn the_permissions_of_each_release_let_old_and_new_runs_wait_for_each_other() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn readers_keep_an_old_run_out_and_wake_it_when_the_last_has_ended() {
     for old in releases() {
         let server = Server::start();
@@ -75,7 +77,7 @@ fn with_option(option: &str) -> Vec<Release> {
     let has_it =
         |old: &Release| Run::of(&old.program, ["--help"]).finish().stdout_text().contains(option);
     let all = releases();
-    assert!(all.is_empty() || all.iter().any(has_it));
+    assert!(all.iter().any(has_it));
     all.into_iter().filter(has_it).collect()
 }
 
@@ -85,6 +87,7 @@ fn since_1_1_0() -> Vec<Release> {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
     for old in with_option("--schedule") {
         let (server, zone, note) = (Server::start(), zone_at_three(), "𝄞".repeat(200));
@@ -117,6 +120,7 @@ fn old_and_new_programs_complete_the_ticks_of_one_schedule_in_turn() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick() {
     for old in with_option("--schedule") {
         let server = Server::start();
@@ -133,6 +137,7 @@ fn an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick()
 }
 
 #[test]
+#[ignore = "make compat"]
 fn an_old_program_sees_an_ordinary_lock_where_a_daemon_has_a_standby() {
     for old in releases() {
         let server = Server::start();
@@ -152,6 +157,7 @@ fn an_old_program_sees_an_ordinary_lock_where_a_daemon_has_a_standby() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn an_old_run_obeys_a_waiting_pause_and_its_nested_new_run_passes_it() {
     for old in releases() {
         let server = Server::start();
@@ -191,6 +197,7 @@ fn with_pause() -> Vec<Release> {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn old_and_new_pauses_extend_and_lift_each_other() {
     for old in with_pause() {
         let server = Server::start();
@@ -214,6 +221,7 @@ fn old_and_new_pauses_extend_and_lift_each_other() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has_a_mark() {
     for old in with_pause() {
         let server = Server::start();
@@ -236,6 +244,7 @@ fn an_old_release_frees_a_slot_of_acquire_by_its_name_and_lifts_a_pause_that_has
 }
 
 #[test]
+#[ignore = "make compat"]
 fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_alive() {
     for old in since_1_1_0() {
         let server = Server::start();
@@ -271,6 +280,7 @@ fn status_stop_release_and_nested_runs_of_1_1_0_work_with_a_lock_that_is_kept_al
 }
 
 #[test]
+#[ignore = "make compat"]
 fn old_and_new_waiters_keep_their_order() {
     for old in since_1_1_0() {
         let server = Server::start();
@@ -288,6 +298,7 @@ fn old_and_new_waiters_keep_their_order() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out() {
     for old in since_1_1_0() {
         let server = Server::start();
@@ -316,6 +327,7 @@ fn a_lock_delay_protects_an_old_holder_and_keeps_old_runs_out() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn a_lock_delay_protects_a_step_of_1_2_0_until_its_release() {
     for old in with_option("--dry-run") {
         let server = Server::start();
@@ -338,6 +350,7 @@ fn a_lock_delay_protects_a_step_of_1_2_0_until_its_release() {
 
 /// People may convert during a build, so a changed key would run a job twice during an upgrade.
 #[test]
+#[ignore = "make compat"]
 fn a_conversion_with_prefix_prints_the_lines_of_each_release() {
     let (dir, mut rng) = (JobDir::new(), Rng::new(1, 0));
     let random: String =

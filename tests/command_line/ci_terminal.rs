@@ -8,7 +8,7 @@ use nix::sys::signal::Signal::SIGSTOP;
 use crate::support::jobs::{KEY, holding};
 use crate::support::pty::Pty;
 use crate::support::wait::{SOON, stays};
-use crate::support::{Run, Server, slow_tests_are_wanted, wait_until};
+use crate::support::{Run, Server, wait_until};
 
 fn step(server: &Server, line: &str) -> Pty {
     let run = Run::of("sh", ["-c", line]).env("REDLOCK_RUN_URL", server.url());
@@ -75,10 +75,8 @@ fn a_person_is_still_asked_before_a_lock_is_forced() {
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_an_unanswered_question_ends_after_30_seconds_and_changes_nothing() {
-    if !slow_tests_are_wanted() {
-        return;
-    }
     let (server, started) = (Server::start(), Instant::now());
     server.redis.send(&["SET", KEY, "another tool's", "EX", "600"]);
     let mut terminal = step(&server, "exec redlock-run release --force job");

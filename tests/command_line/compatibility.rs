@@ -32,12 +32,9 @@ impl Release {
     }
 }
 
-/// All releases. Outside `make compat`, reports the test as skipped and returns none.
+/// All releases, which `make compat` has built.
 pub(super) fn releases() -> Vec<Release> {
-    let Some(dir) = std::env::var_os("REDLOCK_RELEASES") else {
-        crate::support::skip("only `make compat` builds the releases");
-        return Vec::new();
-    };
+    let dir = std::env::var_os("REDLOCK_RELEASES").expect("the releases that `make compat` builds");
     let dirs =
         fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("a release").path());
     let built = dirs.filter(|dir| dir.join("redlock-run").exists());
@@ -45,7 +42,9 @@ pub(super) fn releases() -> Vec<Release> {
         program: dir.join("redlock-run"),
         readme: fs::read_to_string(dir.join("source/README.md")).expect("the release's README"),
     };
-    built.map(release).collect()
+    let releases: Vec<_> = built.map(release).collect();
+    assert!(!releases.is_empty(), "no release has been built");
+    releases
 }
 
 /// A server and a directory with one version of `redlock-run`, and stubs for the commands that the
@@ -114,6 +113,7 @@ fn assert_same_behaviour(old: &Release, lines: impl IntoIterator<Item = String>)
 /// Runs the examples from each release's README and `--help`, adapted to the test's Redis and
 /// files.
 #[test]
+#[ignore = "make compat"]
 fn the_documented_commands_of_each_release_still_work() {
     for old in releases() {
         let help = Installation::new(&old.program).run("redlock-run --help").stdout_text();
@@ -164,6 +164,7 @@ fn options(help: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn every_option_of_each_release_still_works() {
     let verbs = [
         "--key job OPTION -- true",
@@ -213,6 +214,7 @@ fn shape(json: &Value, path: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
     for old in releases() {
         let installed = Installation::new(program().as_ref());
@@ -256,6 +258,7 @@ fn old_and_new_programs_read_each_others_locks_and_keep_the_job_variables() {
 
 /// Skips 4078385, which has neither `--once-per` nor a compatible `REDLOCK_RUN_HELD`.
 #[test]
+#[ignore = "make compat"]
 fn old_and_new_programs_run_a_tick_once_and_share_a_lock_when_nested() {
     for old in releases() {
         let (old, new) = (old.program.display().to_string(), program());
@@ -297,14 +300,12 @@ const WORK: &str = "exec 9>>working; flock -n 9 || echo overlap >>overlaps
     echo $REDLOCK_RUN_FENCING_TOKEN >>tokens; sleep 0.01";
 
 #[test]
+#[ignore = "make compat"]
 fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
     let releases = releases();
     let (server, job_dir) = (Server::start(), JobDir::new());
     let programs: Vec<&Path> =
         releases.iter().map(|old| &*old.program).chain([program().as_ref()]).collect();
-    if programs.len() == 1 {
-        return;
-    }
     in_parallel(trials(150), |trial| {
         let mut rng = Rng::new(0, trial.into());
         let args = ["--key", KEY, "--ttl", "1s", "-q", "--", "bash", "-c", WORK];
@@ -327,6 +328,7 @@ fn old_and_new_programs_exclude_each_other_although_some_are_killed() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn old_and_new_programs_wake_each_other() {
     for old in releases() {
         for (holder, waiter) in
@@ -353,12 +355,13 @@ fn old_and_new_programs_wake_each_other() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
     let releases = releases();
     let knows_stop = |old: &&Release| {
         Run::of(&old.program, ["--help"]).finish().stdout_text().contains("stop KEY")
     };
-    assert!(releases.is_empty() || releases.iter().any(|old| knows_stop(&old)));
+    assert!(releases.iter().any(|old| knows_stop(&old)));
     for old in releases.iter().filter(knows_stop) {
         let server = Server::start();
         let run = |program: &Path, args: &[&str]| {
@@ -386,6 +389,7 @@ fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
 }
 
 #[test]
+#[ignore = "make compat"]
 fn old_programs_keep_a_run_without_an_end_and_take_no_time_limit_for_a_success() {
     for release in releases() {
         let server = Server::start();

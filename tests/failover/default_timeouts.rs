@@ -11,7 +11,7 @@ use super::partitions::{SentinelNetwork, Timeouts, start_cluster_with};
 use crate::support::jobs::KEY;
 use crate::support::network::{self, Network};
 use crate::support::sentinels::{MASTER, Sentinel, SentinelGroup, at};
-use crate::support::{Run, Server, slow_tests_are_wanted, stalls};
+use crate::support::{Run, Server, stalls};
 
 const WARNING: &str = "can terminate all jobs without --ttl";
 
@@ -135,7 +135,7 @@ fn check_warns_of_the_default_lease_until_either_hint_is_followed() {
 
 /// The first three hosts have a server each, and the other three a Sentinel.
 fn assert_survives_with_sentinel(remedy: Remedy, death: Death) {
-    if !slow_tests_are_wanted() || !network::possible() {
+    if !network::possible() {
         return;
     }
     stalls::until_conclusive(|| {
@@ -153,7 +153,7 @@ fn assert_survives_with_sentinel(remedy: Remedy, death: Death) {
 }
 
 fn assert_survives_in_cluster(death: Death) {
-    if !slow_tests_are_wanted() || !network::possible() {
+    if !network::possible() {
         return;
     }
     let manual = include_str!("../../docs/redis/high-availability.md");
@@ -174,31 +174,37 @@ fn assert_survives_in_cluster(death: Death) {
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_advised_lease_survives_a_killed_master() {
     assert_survives_with_sentinel(Remedy::LongerLease, Death::Killed);
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_advised_lease_survives_a_master_that_drops_packets() {
     assert_survives_with_sentinel(Remedy::LongerLease, Death::PacketsDropped);
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_advised_sentinel_setting_lets_a_job_survive_a_killed_master() {
     assert_survives_with_sentinel(Remedy::EarlierFailover, Death::Killed);
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_advised_sentinel_setting_lets_a_job_survive_a_master_that_drops_packets() {
     assert_survives_with_sentinel(Remedy::EarlierFailover, Death::PacketsDropped);
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_lease_for_a_cluster_survives_a_killed_master() {
     assert_survives_in_cluster(Death::Killed);
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_lease_for_a_cluster_survives_a_master_that_drops_packets() {
     assert_survives_in_cluster(Death::PacketsDropped);
 }

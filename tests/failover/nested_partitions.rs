@@ -11,7 +11,7 @@ use crate::support::jobs::KEY;
 use crate::support::network::{self, Network};
 use crate::support::sentinels::MASTER;
 use crate::support::wait::SOON;
-use crate::support::{in_parallel, slow_tests_are_wanted, trials, wait_until};
+use crate::support::{in_parallel, trials, wait_until};
 
 const OUTER_TTL: Duration = Duration::from_secs(8);
 
@@ -82,8 +82,9 @@ fn jobs_do_not_overlap_when_a_refused_nested_run_has_raised_the_ttl_in_a_cluster
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_jobs_do_not_overlap_with_any_nesting_in_three_partitions_each() {
-    if !slow_tests_are_wanted() || !network::possible() {
+    if !network::possible() {
         return;
     }
     for nesting in [Nesting::Longer, Nesting::Six, Nesting::Refused] {

@@ -8,7 +8,7 @@ use crate::support::jobs::KEY;
 use crate::support::sentinels::{MASTER, SentinelGroup, at};
 use crate::support::server::has;
 use crate::support::wait::SOON;
-use crate::support::{Run, Server, in_parallel, slow_tests_are_wanted, trials, wait_until};
+use crate::support::{Run, Server, in_parallel, trials, wait_until};
 
 /// Keeps `replica` from replicating while it goes on answering, as a partition that resets
 /// connections does. A wrong password has that effect.
@@ -123,8 +123,9 @@ fn a_replica_of_a_cluster_confirms_from_behind_nat() {
 /// The old master replicates from another address than the one at which Sentinel monitors it. So it
 /// confirms locks only when a Sentinel has listed it anew, which can take ten seconds.
 #[test]
+#[ignore = "make test-slow"]
 fn slow_a_job_survives_a_failover_from_a_master_with_two_addresses() {
-    if !slow_tests_are_wanted() || !has("listen on a further address") {
+    if !has("listen on a further address") {
         return;
     }
     in_parallel(trials(2), |trial| {

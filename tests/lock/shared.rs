@@ -14,7 +14,7 @@ use crate::support::flavour::Flavour;
 use crate::support::jobs::{Gate, IGNORES_TERM, KEY, SLEEPS};
 use crate::support::lease::assert_dead_before;
 use crate::support::wait::{SOON, stays};
-use crate::support::{JobDir, Run, Server, slow_tests_are_wanted, stalls, wait_until};
+use crate::support::{JobDir, Run, Server, stalls, wait_until};
 
 const SHARED: &[&str] = &["-s"];
 const BRIEFLY: &[&str] = &["-s", "--ttl", "3s"];
@@ -309,10 +309,8 @@ fn a_reader_waits_while_the_value_is_full() {
 /// The value has room for about 880 of these readers. Their renewals and the polls of the others
 /// must not overload Redis.
 #[test]
+#[ignore = "make test-slow"]
 fn slow_readers_that_were_admitted_keep_the_lock_while_hundreds_more_wait() {
-    if !slow_tests_are_wanted() {
-        return;
-    }
     crate::support::crowd();
     let (server, dir) = (Server::start_with(&["--maxclients", "4000"]), JobDir::new());
     let reader = "redlock-run -q -s -k job -c 'echo $$ >>started; exec sleep 600'; echo $? >>ended";

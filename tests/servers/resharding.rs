@@ -343,10 +343,8 @@ fn listings_and_patterns_use_the_endpoints_that_the_cluster_prefers() {
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_a_release_waits_for_an_open_hash_slot_for_one_minute_at_most() {
-    if !crate::support::slow_tests_are_wanted() {
-        return;
-    }
     let cluster = Cluster::start(0);
     let (mut run, gate) = gated_job(&cluster, &cluster.url(0), "1h");
     cluster.open_slot(KEY, other_master(&cluster, KEY));

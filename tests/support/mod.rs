@@ -70,13 +70,3 @@ pub(crate) fn trials(default: u32) -> u32 {
     std::env::var("REDLOCK_TRIALS")
         .map_or(default, |count| count.parse().expect("REDLOCK_TRIALS is a number"))
 }
-
-/// Whether to run a test that takes over 30 s. If not, reports the test as skipped.
-#[allow(dead_code)] // Not used by the trials and chaos programs.
-pub(crate) fn slow_tests_are_wanted() -> bool {
-    let are_wanted = std::env::var_os("REDLOCK_SLOW").is_some();
-    if !are_wanted {
-        skip("only `make test-slow` runs it");
-    }
-    are_wanted
-}

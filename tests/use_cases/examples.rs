@@ -10,7 +10,7 @@ use nix::sys::signal::Signal::SIGTERM;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::wait::SOON;
-use crate::support::{JobDir, Run, Server, slow_tests_are_wanted, tools, wait_until};
+use crate::support::{JobDir, Run, Server, tools, wait_until};
 
 pub(super) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
@@ -171,10 +171,8 @@ fn containers_migrate_one_at_a_time_and_all_start() {
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_application_of_the_compose_file_starts_although_redis_is_late() {
-    if !slow_tests_are_wanted() {
-        return;
-    }
     let (mut server, dir) = (Server::start(), JobDir::new());
     server.kill();
     write_executable(&dir.path().join("migrate"), "#!/bin/sh\n", 0o755);

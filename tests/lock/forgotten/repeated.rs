@@ -8,7 +8,7 @@ use super::{DELAYED, blocked_waiter};
 use crate::lock::waiters::Waiters;
 use crate::support::jobs::KEY;
 use crate::support::wait::SOON;
-use crate::support::{Mode, Proxy, Server, slow_tests_are_wanted, stalls, wait_until};
+use crate::support::{Mode, Proxy, Server, stalls, wait_until};
 
 #[test]
 fn a_delay_that_is_lost_before_the_waiter_has_seen_it_is_stored_again() {
@@ -32,10 +32,8 @@ fn a_delay_that_is_lost_before_the_waiter_has_seen_it_is_stored_again() {
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_the_lock_opens_within_75_seconds_although_redis_is_flushed_every_15() {
-    if !slow_tests_are_wanted() {
-        return;
-    }
     let server = Server::start();
     let waiters = Waiters::on(&server);
     let _reader = waiters.holding(&["--shared"]);

@@ -11,9 +11,7 @@ use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGKILL, SIGSTOP, SIGTERM};
 use crate::support::jobs::KEY;
 use crate::support::rng::Rng;
 use crate::support::wait::{SOON, stays};
-use crate::support::{
-    JobDir, Outcome, Process, Run, Running, Server, slow_tests_are_wanted, wait_until,
-};
+use crate::support::{JobDir, Outcome, Process, Run, Running, Server, wait_until};
 
 /// The kernel tells whether two daemons live at once, because each keeps a file locked until it
 /// dies.
@@ -156,14 +154,12 @@ impl Hosts {
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_three_supervised_daemons_never_run_at_once_under_fifty_faults() {
     use Mishap::{
         FreezeWrapper, HangUp, KillDaemon, KillStandby, KillWrapper, LoseHost, RedisHangs,
         RedisRestarts, Stop, Term,
     };
-    if !slow_tests_are_wanted() {
-        return;
-    }
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let (mut random, mut hosts, mut counts) =
         (Rng::new(seed, 0), Hosts::start("3s"), BTreeMap::new());
@@ -207,10 +203,8 @@ fn slow_three_supervised_daemons_never_run_at_once_under_fifty_faults() {
 }
 
 #[test]
+#[ignore = "make test-slow"]
 fn slow_a_standby_takes_over_at_once_unless_the_leaders_host_is_lost() {
-    if !slow_tests_are_wanted() {
-        return;
-    }
     let (mut hosts, mut random) = (Hosts::start("30s"), Rng::new(1, 0));
     for (mishap, count, longest) in
         [(Mishap::Term, 21, 2), (Mishap::KillWrapper, 21, 2), (Mishap::LoseHost, 3, 33)]
