@@ -1,6 +1,7 @@
 //! `rerun`: finds the crontab line of a job, and runs it as cron would. The line's own run takes the
 //! lock and leaves the record, so nothing here reads a setting or talks to Redis.
 
+mod installed;
 mod refusals;
 mod search;
 #[cfg(test)]
@@ -33,7 +34,10 @@ const CRON_DIRECTORY: &str = "/var/spool/cron";
 pub(in crate::subcommands) fn rerun(args: &RerunArgs) -> anyhow::Result<ProgramExit> {
     let key = args.key.as_bytes();
     let caller = Account::with_uid(geteuid()).ok_or_else(refusals::unknown_caller)?;
-    let crontabs = HostCrontabs::read(&caller)?;
+    if installed::has_busybox_cron() {
+        return Err(refusals::busybox().into());
+    }
+    let crontabs = HostCrontabs::read(&caller);
     let (crontab, line) = only_line_with_key(&crontabs, key)?;
     let place = crontab.describe_line(line.number);
     let account = line.user.map_or(Ok(caller), |user| own_account_named(user, &place, key))?;

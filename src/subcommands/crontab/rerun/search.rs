@@ -1,24 +1,17 @@
 //! Reads the crontabs in which `rerun` looks for a line.
 
-use super::refusals;
-use crate::config::find_executable;
 use crate::crontab::CrontabFormat;
 use crate::escape::escape;
-use crate::exit_status::UserError;
 use crate::nss::Account;
 use crate::stderr::describe_io_error;
 use crate::subcommands::crontab::input::{read_file, read_text};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 pub(super) const SYSTEM_CRONTAB: &str = "/etc/crontab";
 pub(super) const SYSTEM_DIRECTORY: &str = "/etc/cron.d";
-
-/// The programs that contain the `crontab` of busybox(1). Alpine has the second for ordinary users.
-const BUSYBOX_PROGRAMS: [&str; 2] = ["busybox", "bbsuid"];
 
 pub(super) struct Crontab {
     /// The name of this crontab in messages.
@@ -42,10 +35,7 @@ pub(super) struct HostCrontabs {
 }
 
 impl HostCrontabs {
-    pub(super) fn read(caller: &Account) -> Result<Self, UserError> {
-        if find_executable("crontab".as_ref()).is_ok_and(|program| is_busybox(&program)) {
-            return Err(refusals::busybox());
-        }
+    pub(super) fn read(caller: &Account) -> Self {
         let name = format!("the crontab of {}", escape(caller.name.as_bytes()));
         let mut all =
             Self { name_of_own: name.clone(), readable: Vec::new(), unreadable: Vec::new() };
@@ -56,7 +46,7 @@ impl HostCrontabs {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => all.unreadable.push((SYSTEM_DIRECTORY.into(), describe_io_error(&error))),
         }
-        Ok(all)
+        all
     }
 
     /// Passes over anything but a regular file, as cron does. Opening a named pipe would hang.
@@ -75,13 +65,6 @@ impl HostCrontabs {
             Err(why) => self.unreadable.push((name, why)),
         }
     }
-}
-
-/// Whether `program` is a symbolic or a hard link to busybox(1).
-fn is_busybox(program: &Path) -> bool {
-    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-    let Ok(target) = program.canonicalize() else { return false };
-    BUSYBOX_PROGRAMS.iter().any(|name| identity(&target.with_file_name(name)) == identity(&target))
 }
 
 /// Returns the output of `crontab -l`, or why there is none.
