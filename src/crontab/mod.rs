@@ -5,6 +5,7 @@
 //! | file | |
 //! |---|---|
 //! | `rerun`, `environment` | the command that `rerun` starts; the variables that cron gives it |
+//! | `daemon` | where Debian's cron and cronie differ for a rerun |
 //! | `check/` | the rules of `check-crontab` |
 //! | `convert` | the conversion of a whole crontab |
 //! | `keys`, `name` | the key of each job; the job's name within that key |
@@ -21,6 +22,7 @@
 mod check;
 mod command;
 mod convert;
+mod daemon;
 mod entries;
 mod environment;
 mod hazards;
@@ -40,6 +42,7 @@ pub use check::{
     WrittenCall, WrittenJob, WrittenRun, check,
 };
 pub use convert::{Caveat, Conversion, ConvertedCrontab, JobConversion, WrappedJob, convert};
+pub use daemon::CronDaemon;
 pub use entries::{CrontabTool, IGNORE_MARK, UnexpectedUserColumn};
 pub use environment::CronEnvironment;
 pub use hazards::LockEscape;

@@ -203,10 +203,31 @@ fn a_line_in_cron_d_runs_only_as_its_user_and_only_if_cron_reads_its_file() {
     ] {
         host.assert_refused(host.with_cron_d(files, code), message, status);
     }
-    let files = [shop, ("shop.bak", &job), ("shop~", &job)];
+    let files = [shop, ("shop.bak", &job), ("shop~", &job), ("#shop#", &job)];
     let outcome = host.with_cron_d(&files, &format!("mkfifo cron.d/pipe; {as_daemon}"));
     let message = "redlock-run: running line 6 of /etc/cron.d/shop\n";
     outcome.stdout("daemon\n").stderr(message).expect_status(0);
+}
+
+#[test]
+fn a_host_with_cronie_has_its_file_names_its_prefix_and_its_locale() {
+    const OWN_ETC: &str = "mkdir -p etc && cp -r cron.d /etc/passwd etc && mount --bind etc /etc
+        echo 'LANG=\"C.UTF-8\"' >etc/locale.conf; redlock-run rerun a";
+    if !can_replace_cron_d() {
+        return;
+    }
+    for (version, names, prefix, printed) in [
+        ("cronie 1.7.2", ["shop.cron", "shop.cron.rpmsave"], "", "C.UTF-8\n"),
+        ("cronie 1.7.2", ["shop", ".shop"], "-n cd / &&", "C.UTF-8\n"),
+        ("", ["shop", "shop.cron"], "", "\n"),
+    ] {
+        let host = Host::with_jobs("");
+        host.program("crontab", &format!("case $* in *-V) echo {version} ;; esac"));
+        let job = format!("@yearly root {prefix} {RUN} --key a -c 'echo $LANG'");
+        let outcome = host.with_cron_d(&names.map(|name| (name, &*job)), OWN_ETC);
+        let message = format!("redlock-run: running line 6 of /etc/cron.d/{}\n", names[0]);
+        outcome.stdout(printed).stderr(message).expect_status(0);
+    }
 }
 
 #[test]

@@ -24,9 +24,6 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The files from which cron's PAM session takes variables.
-const PAM_FILES: [&str; 2] = ["/etc/environment", "/etc/default/locale"];
-
 /// Debian's cron works in this directory, and a job stays there if its `HOME` cannot be entered.
 const CRON_DIRECTORY: &str = "/var/spool/cron";
 
@@ -34,25 +31,24 @@ const CRON_DIRECTORY: &str = "/var/spool/cron";
 pub(in crate::subcommands) fn rerun(args: &RerunArgs) -> anyhow::Result<ProgramExit> {
     let key = args.key.as_bytes();
     let caller = Account::with_uid(geteuid()).ok_or_else(refusals::unknown_caller)?;
-    if installed::has_busybox_cron() {
-        return Err(refusals::busybox().into());
-    }
-    let crontabs = HostCrontabs::read(&caller);
+    let daemon = installed::cron_daemon().ok_or_else(refusals::busybox)?;
+    let crontabs = HostCrontabs::read(&caller, daemon);
     let (crontab, line) = only_line_with_key(&crontabs, key)?;
     let place = crontab.describe_line(line.number);
     let account = line.user.map_or(Ok(caller), |user| own_account_named(user, &place, key))?;
     let command = line.command.map_err(|obstacle| refusals::obstacle(obstacle, &place))?;
 
-    let pam_files: Vec<_> = PAM_FILES.into_iter().map(read_pam_file).collect::<Result<_, _>>()?;
+    let variable_files = daemon.variable_files().iter().copied().map(read_variable_file);
+    let variable_files: Vec<_> = variable_files.collect::<Result<_, _>>()?;
     let mut environment =
         CronEnvironment::of_account(account.name.as_bytes(), account.home.as_os_str().as_bytes());
-    for text in &pam_files {
+    for text in &variable_files {
         environment.add_pam_file(text);
     }
     environment.add_crontab(&crontab.text, crontab.format, line.number);
     let remark = enter_directory(environment.home())?;
     stderr::say(&format!("running {place}{remark}"));
-    Err(execute_shell(&environment, &command).into())
+    Err(execute_shell(&environment, daemon.without_own_option(&command)).into())
 }
 
 fn only_line_with_key<'a>(
@@ -79,7 +75,7 @@ fn own_account_named(user: &[u8], place: &str, key: &[u8]) -> Result<Account, Us
 }
 
 /// A file that cannot be read is an error, because it may set the Redis URL.
-fn read_pam_file(file: &str) -> Result<Vec<u8>, UserError> {
+fn read_variable_file(file: &str) -> Result<Vec<u8>, UserError> {
     match read_file(Path::new(file)) {
         Err(InputError::Io(error)) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         text => text.map_err(|why| refusals::unreadable_variables(file, &why)),

@@ -1,6 +1,6 @@
 //! Reads the crontabs in which `rerun` looks for a line.
 
-use crate::crontab::CrontabFormat;
+use crate::crontab::{CronDaemon, CrontabFormat};
 use crate::escape::escape;
 use crate::nss::Account;
 use crate::stderr::describe_io_error;
@@ -35,13 +35,13 @@ pub(super) struct HostCrontabs {
 }
 
 impl HostCrontabs {
-    pub(super) fn read(caller: &Account) -> Self {
+    pub(super) fn read(caller: &Account, daemon: CronDaemon) -> Self {
         let name = format!("the crontab of {}", escape(caller.name.as_bytes()));
         let mut all =
             Self { name_of_own: name.clone(), readable: Vec::new(), unreadable: Vec::new() };
         all.add(name, CrontabFormat::User, list_own_crontab());
         all.add_system_file(Path::new(SYSTEM_CRONTAB));
-        match files_that_cron_reads(SYSTEM_DIRECTORY) {
+        match files_that_cron_reads(SYSTEM_DIRECTORY, daemon) {
             Ok(files) => files.iter().for_each(|file| all.add_system_file(file)),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => all.unreadable.push((SYSTEM_DIRECTORY.into(), describe_io_error(&error))),
@@ -83,12 +83,11 @@ fn list_own_crontab() -> Result<Vec<u8>, String> {
     }
 }
 
-/// Debian's cron passes over backups, such as `shop.bak` and `shop~`.
-fn files_that_cron_reads(directory: &str) -> io::Result<Vec<PathBuf>> {
+fn files_that_cron_reads(directory: &str, daemon: CronDaemon) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let name = entry?.file_name();
-        if !name.as_bytes().contains(&b'.') && !name.as_bytes().ends_with(b"~") {
+        if !daemon.passes_over(name.as_bytes()) {
             files.push(Path::new(directory).join(name));
         }
     }
