@@ -205,3 +205,61 @@ fn a_rerun_gives_a_job_what_cron_gives_it() {
         assert_eq!(job_dir.read(key), under_cron);
     }
 }
+
+/// The name of a system crontab, the code that changes it as `$f`, and what `rerun` says about it.
+/// Only the files with "running" are used.
+const SYSTEM_FILES: [(&str, &str, &str); 10] = [
+    ("plain", ":", "running"),
+    ("linked", "mv $f .; ln -s $PWD/linked $f", "running"),
+    ("owner", "chown bin $f", "it does not belong to root"),
+    ("target", "mv $f .; chown bin target; ln -s $PWD/target $f", "it does not belong to root"),
+    ("link", "mv $f .; ln -s $PWD/link $f; chown -h bin $f", "the link does not belong to root"),
+    ("group", "chmod 664 $f", "its group or others may write it"),
+    ("others", "chmod 646 $f", "its group or others may write it"),
+    ("open", "mv $f .; chmod 666 open; ln -s $PWD/open $f", "its group or others may write it"),
+    ("crontab", "mv $f /etc; chmod 664 /etc/crontab", "its group or others may write it"),
+    ("readable", "chgrp bin $f; chmod 640 $f", "running"),
+];
+
+#[test]
+fn a_rerun_uses_the_system_crontabs_that_cron_uses() {
+    if !tools::root() || !container::possible() {
+        return;
+    }
+    let Some(cron) = downloads::cron() else { return };
+    let (server, job_dir) = (Server::start_on_port(&[]), JobDir::new());
+    let (program, dir) = (crate::support::scratch::program(), job_dir.path().display());
+    let settings = format!("REDLOCK_RUN_CONFIG=/dev/null\nREDLOCK_RUN_URL={}\n", server.tcp_url());
+    for file in ["daemon", "bin", "sendmail"] {
+        job_dir.script(file, "");
+    }
+    let files = SYSTEM_FILES.map(|(name, change, _)| {
+        let job =
+            format!("{program} --schedule @yearly -k {name} -c 'echo ran >>{dir}/{name}.out'");
+        job_dir.script(name, &format!("{settings}* * * * * root {job}\n"));
+        format!("f=/etc/cron.d/{name}; mv {name} $f; chmod 644 $f; {change}\n")
+    });
+    let own_etc = "mkdir -p etc/cron.d etc/pam.d; cp /etc/passwd /etc/group etc
+        printf '%s required pam_permit.so\\n' auth account session >etc/pam.d/cron
+        mount --bind etc /etc";
+    let mut cron = start_cron(&cron, &job_dir, &format!("{own_etc}\n{}", files.concat()));
+    let used = SYSTEM_FILES.iter().filter(|(.., said)| *said == "running").count();
+    let ended = || server.redis.query::<Vec<String>>(&["KEYS", "*:last"]).len();
+    wait_until("all jobs have ended", Duration::from_secs(75), || {
+        assert!(cron.status().is_none(), "{}", cron.stderr_so_far());
+        ended() >= used
+    });
+    stays("cron runs no other job", Duration::from_secs(1), || ended() == used);
+    for (name, _, said) in SYSTEM_FILES {
+        let args = ["-m", "-t", &cron.pid().to_string(), program, "rerun", name];
+        let (outcome, output) = (Run::of("nsenter", args).finish(), format!("{name}.out"));
+        if said == "running" {
+            outcome.stderr_contains(said).expect_status(0);
+            assert_eq!(job_dir.read(&output), "ran\nran", "{name}");
+        } else {
+            let message = format!("/{name} was not read: cron ignores it, because {said}");
+            outcome.stderr_contains(&message).expect_status(78);
+            assert!(!job_dir.has(&output), "{name}");
+        }
+    }
+}

@@ -231,6 +231,20 @@ fn a_host_with_cronie_has_its_file_names_its_prefix_and_its_locale() {
 }
 
 #[test]
+fn a_file_that_cron_ignores_neither_runs_nor_hides_the_real_line() {
+    if !can_replace_cron_d() {
+        return;
+    }
+    let host = Host::with_jobs("");
+    let job = format!("@yearly root {RUN} --key a touch ran");
+    let code = "chown daemon cron.d/copy; redlock-run rerun a";
+    let message = "/etc/cron.d/copy was not read: cron ignores it, because it does not belong";
+    host.assert_refused(host.with_cron_d(&[("copy", &job)], code), message, 78);
+    let outcome = host.with_cron_d(&[("copy", &job), ("shop", &job)], code);
+    outcome.stderr("redlock-run: running line 6 of /etc/cron.d/shop\n").expect_status(0);
+}
+
+#[test]
 fn the_hidden_option_needs_a_schedule_and_is_not_offered() {
     let outcome = Run::without_url(["--rerun", "--key", "a", "true"]).finish();
     outcome.stderr_contains("--rerun without --once-per or --schedule").expect_status(78);

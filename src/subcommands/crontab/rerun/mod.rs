@@ -4,6 +4,7 @@
 mod installed;
 mod refusals;
 mod search;
+mod system_file;
 #[cfg(test)]
 mod tests;
 

@@ -1,10 +1,11 @@
 //! Reads the crontabs in which `rerun` looks for a line.
 
+use super::system_file;
 use crate::crontab::{CronDaemon, CrontabFormat};
 use crate::escape::escape;
 use crate::nss::Account;
 use crate::stderr::describe_io_error;
-use crate::subcommands::crontab::input::{read_file, read_text};
+use crate::subcommands::crontab::input::read_text;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ pub(super) struct HostCrontabs {
     /// The name of the caller's own crontab in messages.
     pub(super) name_of_own: String,
     pub(super) readable: Vec<Crontab>,
-    /// The name of each other crontab, and why it could not be read.
+    /// The name of each other crontab, and why it was not read.
     pub(super) unreadable: Vec<(String, String)>,
 }
 
@@ -40,22 +41,18 @@ impl HostCrontabs {
         let mut all =
             Self { name_of_own: name.clone(), readable: Vec::new(), unreadable: Vec::new() };
         all.add(name, CrontabFormat::User, list_own_crontab());
-        all.add_system_file(Path::new(SYSTEM_CRONTAB));
+        all.add_system_file(Path::new(SYSTEM_CRONTAB), daemon);
         match files_that_cron_reads(SYSTEM_DIRECTORY, daemon) {
-            Ok(files) => files.iter().for_each(|file| all.add_system_file(file)),
+            Ok(files) => files.iter().for_each(|file| all.add_system_file(file, daemon)),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => all.unreadable.push((SYSTEM_DIRECTORY.into(), describe_io_error(&error))),
         }
         all
     }
 
-    /// Passes over anything but a regular file, as cron does. Opening a named pipe would hang.
-    fn add_system_file(&mut self, file: &Path) {
-        let text = match file.metadata() {
-            Ok(metadata) if !metadata.is_file() => return,
-            Err(error) if error.kind() == ErrorKind::NotFound => return,
-            _ => read_file(file).map_err(|why| why.to_string()),
-        };
+    fn add_system_file(&mut self, file: &Path, daemon: CronDaemon) {
+        let Some(text) = system_file::read(file, daemon) else { return };
+        let text = text.map_err(|why| why.to_string());
         self.add(escape(file.as_os_str().as_bytes()), CrontabFormat::System, text);
     }
 
