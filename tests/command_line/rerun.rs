@@ -4,6 +4,9 @@
 use std::fs;
 use std::path::Path;
 
+use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
+use serde_json::Value;
+
 use super::check_crontab::random_command;
 use crate::support::job_dir::chmod;
 use crate::support::jobs::write_executable;
@@ -109,6 +112,33 @@ fn a_success_clears_the_failure_of_a_tick_from_the_alert() {
     outcome.check(outcome.stderr_text().lines().count() == 1, "one message");
     outcome.any_output().expect_status(0);
     alert().expect_status(0);
+}
+
+#[test]
+fn a_rerun_that_is_cut_short_is_no_success_although_its_job_exits_with_0() {
+    let code = r#"trap "exit 0" HUP INT TERM; echo ready; while :; do sleep 0.05; done"#;
+    for (option, signal) in [
+        ("--schedule @yearly", Some(SIGINT)),
+        ("--schedule @yearly", Some(SIGHUP)),
+        ("--once-per 1d", Some(SIGTERM)),
+        ("--schedule @yearly", None),
+    ] {
+        let host = Host::with_jobs(&format!("@yearly exec redlock-run {option} -k a -c '{code}'"));
+        let mut rerun = host.rerun("a").spawn();
+        rerun.wait_for_stdout("ready\n");
+        match signal {
+            Some(signal) => rerun.signal(signal),
+            None => host.shell("redlock-run stop a").finish().any_output().expect_status(0),
+        }
+        rerun.finish().any_output().expect_status(0);
+        let status = host.shell("redlock-run status --json a").finish().stdout_text();
+        let status: Value = status.parse().expect("JSON");
+        assert_eq!(status["last_run"]["for_tick"], true, "{status}");
+        assert!(status["last_success_at"].is_null(), "{status}");
+        // A run that somebody has stopped is no failure either.
+        let alert = host.shell("redlock-run status --failed").finish();
+        alert.any_output().expect_status(signal.is_some().into());
+    }
 }
 
 #[test]
