@@ -138,6 +138,32 @@ fn an_old_program_reads_the_record_of_a_missing_command_and_then_runs_its_tick()
 
 #[test]
 #[ignore = "make compat"]
+fn an_old_program_reads_the_record_of_a_rerun_like_that_of_a_plain_run() {
+    for old in releases() {
+        for code in [0, 3] {
+            let (server, job) = (Server::start(), format!("exit {code}"));
+            let run = |args: &[&str]| {
+                Run::of(&old.program, args).env("REDLOCK_RUN_URL", server.url()).finish()
+            };
+            let last_status = || {
+                let status = run(&["status", "--json", KEY]).stdout_text();
+                status.parse::<Value>().expect("JSON")["last_run"]["status"].clone()
+            };
+            let rerun = ["--rerun", "--schedule", "@yearly", "-k", KEY, "-c", &job];
+            Run::on(&server, rerun).finish().expect_status(code);
+            assert!(server.redis.get("job:last").expect("a record").contains(r#""rerun":true"#));
+            let of_rerun = last_status();
+            run(&["-k", KEY, "--", "sh", "-c", "exit 7"]).expect_status(7);
+            // A release that keeps no records shows neither run.
+            if !(of_rerun.is_null() && last_status().is_null()) {
+                assert_eq!([of_rerun, last_status()], [code, 7], "{}", old.program.display());
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "make compat"]
 fn an_old_program_sees_an_ordinary_lock_where_a_daemon_has_a_standby() {
     for old in releases() {
         let server = Server::start();

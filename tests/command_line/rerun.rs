@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::check_crontab::random_command;
 use crate::support::job_dir::chmod;
-use crate::support::jobs::write_executable;
+use crate::support::jobs::{write_executable, zone_at_three};
+use crate::support::past::pass;
 use crate::support::rng::Rng;
 use crate::support::run::path_with_the_program;
 use crate::support::wait::SOON;
@@ -139,6 +140,23 @@ fn a_rerun_that_is_cut_short_is_no_success_although_its_job_exits_with_0() {
         let alert = host.shell("redlock-run status --failed").finish();
         alert.any_output().expect_status(signal.is_some().into());
     }
+}
+
+#[test]
+fn only_a_successful_rerun_makes_up_for_the_missed_ticks_of_shell_code() {
+    let job = "redlock-run -q --schedule '0 3 * * *' --key a -c 'cd . && test ! -e broken'";
+    let zone = zone_at_three();
+    let host = Host::with_jobs(&format!("TZ={zone}\n0 3 * * * {job}"));
+    let alert = || host.shell("redlock-run status --overdue").finish().any_output();
+    host.shell(job).env("TZ", &zone).finish().expect_status(0);
+    pass(&host.server, "a", 4 * 24 * 60);
+
+    host.shell("redlock-run --key a -c 'cd . && touch broken'").finish().expect_status(0);
+    host.rerun("a").finish().any_output().expect_status(1);
+    alert().expect_status(1);
+    fs::remove_file(host.dir.path().join("broken")).expect("a file");
+    host.rerun("a").finish().any_output().expect_status(0);
+    alert().expect_status(0);
 }
 
 #[test]
