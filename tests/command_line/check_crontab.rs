@@ -62,6 +62,27 @@ fn the_converter_repairs_a_file_that_cron_would_misread() {
 }
 
 #[test]
+fn a_variable_of_a_system_crontab_must_end_at_its_closing_quote() {
+    let job = RIGHT.replacen("redlock-run", "app redlock-run", 1);
+    let as_system =
+        |line| on_file(&["check-crontab", "--system"], format!("{line}\n{job}{line}\n"));
+    for line in
+        [r#"A="s3cret" # note"#, r#"MAILTO="a@x","b@x""#, "'A' = 'b'c", r"A='b\'c'", "A='b", "A='"]
+    {
+        let outcome = as_system(line);
+        outcome.check(!outcome.stdout_text().contains("s3cret"), "no value");
+        outcome
+            .stdout_contains("line 1: the value does not end at its closing quote")
+            .stdout_contains("line 3: the value")
+            .expect_status(1);
+        check(format!("{line}\n{RIGHT}")).expect_status(0);
+    }
+    for line in ["A='b # c' \t", r#"A="it's""#, "A=''", "A=b='c' d", "#A='b' c"] {
+        as_system(line).expect_status(0);
+    }
+}
+
+#[test]
 fn only_a_terminal_hears_of_lines_that_only_debians_cron_refuses() {
     let job = |key, length| {
         let command = format!("redlock-run --schedule @daily --key {key} -- ");

@@ -52,6 +52,25 @@ fn missing_newline(saved: &[u8], format: CrontabFormat) -> Option<FileFlaw> {
     is_missing.then_some(FileFlaw::NoFinalNewline)
 }
 
+/// Returns the lines of the variables whose value begins with a quote, but does not end with the
+/// closing one. In a user's crontab, crontab(1) refuses such a line by itself.
+pub(super) fn misquoted_variables(
+    crontab: &[u8],
+    format: CrontabFormat,
+) -> impl Iterator<Item = usize> {
+    (1..).zip(lines_of(crontab)).filter_map(move |(line, text)| {
+        let is_variable = matches!(CrontabLine::parse(text, format), CrontabLine::Variable { .. });
+        (format == CrontabFormat::System && is_variable && is_misquoted(text)).then_some(line)
+    })
+}
+
+/// For cron, the next quote of the same kind closes the value, even behind a backslash.
+fn is_misquoted(assignment: &[u8]) -> bool {
+    let value = assignment.splitn(2, |byte| *byte == b'=').nth(1).unwrap_or_default();
+    let [quote @ (b'"' | b'\''), rest @ ..] = value.trim_ascii() else { return false };
+    rest.strip_suffix(&[*quote]).is_none_or(|within| within.contains(quote))
+}
+
 /// Returns the lines that make Debian's cron ignore the file, although other crons accept them.
 pub(super) fn doubts_about_file(
     crontab: &[u8],

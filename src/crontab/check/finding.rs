@@ -39,6 +39,8 @@ pub enum LineFinding {
     Percent,
     /// The user column has the beginning of the command.
     NoUser,
+    /// Text follows the closing quote of a variable's value, or that quote is missing.
+    MisquotedVariable,
     Uncheckable(Obstacle),
     /// This is the first line of the file with that flaw.
     File(FileFlaw),

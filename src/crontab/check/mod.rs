@@ -24,7 +24,7 @@ use super::hazards::flock_files;
 use super::line::CrontabFormat;
 use super::quoting::has_expansion;
 pub(super) use call::CallReader;
-use file::{doubts_about_file, flaws_of_file};
+use file::{doubts_about_file, flaws_of_file, misquoted_variables};
 use one_line::{CheckedLine, check_line};
 use std::collections::BTreeMap;
 
@@ -47,6 +47,8 @@ pub fn check(
     let (mut locks, mut files) = (FirstUses(BTreeMap::new()), FirstUses(BTreeMap::new()));
     let flaws = flaws_of_file(crontab, format).into_iter();
     let mut all_findings: Vec<_> = flaws.map(|(line, it)| (line, LineFinding::File(it))).collect();
+    let misquoted = misquoted_variables(crontab, format);
+    all_findings.extend(misquoted.map(|line| (line, LineFinding::MisquotedVariable)));
     let mut lines_by_doubt = BTreeMap::<_, Vec<_>>::new();
     for (line, doubt) in doubts_about_file(crontab, format) {
         lines_by_doubt.entry(doubt).or_default().push(line);

@@ -96,6 +96,10 @@ fn describe(finding: &LineFinding) -> Message {
             Message::new("the user column contains the beginning of the command")
                 .hint(USER_COLUMN_HINT)
         }
+        LineFinding::MisquotedVariable => {
+            Message::new("the value does not end at its closing quote, so Debian's cron ignores the whole file, and cronie the variable")
+                .hint("put one pair of quotes around the whole value, and give a comment a line of its own")
+        }
         LineFinding::Uncheckable(obstacle) => describe_obstacle(obstacle),
         LineFinding::File(flaw) => describe_flaw(*flaw),
     }
