@@ -84,6 +84,48 @@ fn two_customers_that_fail_slowly_do_not_starve_a_worker() {
 }
 
 #[test]
+fn a_task_that_ends_with_newlines_is_done_once_and_unchanged() {
+    if tools::find("redis-cli").is_none() {
+        return;
+    }
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    let work = "#!/bin/sh\nprintf '[%s]' \"$1\" | tee -a started\n";
+    write_executable(&dir.path().join("work"), work, 0o755);
+    let tasks = ["c invoice 1\n", "\n", "c 2.\n\n", "c 3.", "c é"].map(String::from);
+    push(&server, &tasks);
+    let _worker = start_worker(&server, &dir);
+    wait_until("all tasks are done", SOON, || !server.redis.exists("tasks"));
+    assert_eq!(results(&server), tasks.map(|task| format!("[{task}]")));
+    assert_eq!(dir.read("started"), results(&server).concat());
+}
+
+#[test]
+fn without_a_program_no_task_is_run_as_a_command() {
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    write_executable(&dir.path().join("task"), "#!/bin/sh\necho ran >ran\n", 0o755);
+    push(&server, &["./task".into()]);
+    for (script, args) in [("queue/worker", &[][..]), ("queue/do-task", &["./task"])] {
+        let run = Run::of(example(script), args).env("REDLOCK_RUN_URL", server.tcp_url());
+        let outcome = run.in_dir(dir.path()).finish();
+        outcome.check(outcome.stderr_text().contains("name the program"), "the reason");
+        outcome.check(outcome.code() != Some(0) && !dir.has("ran"), "a refusal");
+    }
+}
+
+#[test]
+fn without_the_permission_for_ltrim_postponing_leaves_the_list_as_it_is() {
+    let Some(cli) = tools::find("redis-cli") else { return };
+    let server = Server::start_on_port(&[]);
+    let tasks = ["a 1", "b 1"].map(String::from);
+    push(&server, &tasks);
+    server.redis.send(&["ACL", "SETUSER", "default", "-ltrim"]);
+    let script = example("queue/postpone.lua").display().to_string();
+    let args = ["-e", "-u", &server.tcp_url(), "--eval", &script, "tasks", ",", "a"];
+    Run::of(cli, args).finish().any_output().expect_status(1);
+    assert_eq!(server.redis.query::<Vec<String>>(&["LRANGE", "tasks", "0", "-1"]), tasks);
+}
+
+#[test]
 fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
     if tools::find("redis-cli").is_none() {
         return;
