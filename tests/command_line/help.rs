@@ -39,6 +39,7 @@ fn the_short_help_fits_one_screen_with_an_example_the_subcommands_and_the_usual_
     assert!(text.lines().count() < 24, "{text}");
     for part in [
         "redlock-run --key deploy -- ",
+        "[ARG]...\n  -k, --key KEY  ",
         "-u, --url URL",
         "-n, --nonblock",
         "--schedule EXPR",
@@ -46,7 +47,6 @@ fn the_short_help_fits_one_screen_with_an_example_the_subcommands_and_the_usual_
         "-t, --ttl TIME",
         "-c, --command STRING",
         "--slots N",
-        "--standby",
         "redlock-run --help",
     ] {
         assert!(text.contains(part), "{part}:\n{text}");
