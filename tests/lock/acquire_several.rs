@@ -43,7 +43,9 @@ fn one_token_holds_all_locks_that_match_a_pattern() {
     outcome
         .any_output()
         .stderr_contains("5 locks are held until ")
-        .stderr_contains("; patterns do not match jobs that have never run\n")
+        .stderr_contains(
+            "; patterns do not match jobs that have never run or that use --no-trace\n",
+        )
         .expect_status(0);
     for key in ["prod-a", "prod-b", "prod-c", "report", "new"] {
         job(&server, key, &["-n"], "true").finish().expect_status(75);

@@ -37,7 +37,7 @@ fn a_pause_keeps_jobs_from_starting_until_anybody_resumes_them() {
     let paused = run(&server, "pause --note migration prod-* report");
     paused
         .stderr_contains("3 jobs are paused until ")
-        .stderr_contains("no job runs")
+        .stderr_contains("no paused job runs")
         .expect_status(0);
     assert_lasts(&server, "report", HOUR);
     run(&server, "-n -k prod-a true")
@@ -66,6 +66,19 @@ fn a_pause_keeps_jobs_from_starting_until_anybody_resumes_them() {
 }
 
 #[test]
+fn it_claims_nothing_about_a_job_that_no_pattern_finds() {
+    let server = Server::start();
+    succeed(&server, "-k report true");
+    let mut untraced = sh(&server, &["--no-trace"], "echo $$; exec sleep 600").spawn();
+    untraced.job();
+    run(&server, "pause *")
+        .stderr_contains(", and no paused job runs; patterns do not match ")
+        .stderr_contains("--no-trace")
+        .expect_status(0);
+    run(&server, "pause --help").stdout_contains("--no-trace").expect_status(0);
+}
+
+#[test]
 fn it_waits_for_a_running_job_and_its_length_counts_from_the_end_of_that() {
     let server = Server::start();
     let gate = Gate::new(&server);
@@ -79,7 +92,7 @@ fn it_waits_for_a_running_job_and_its_length_counts_from_the_end_of_that() {
     pause.keeps_running(Duration::from_millis(3500));
     run(&server, "-nq -k idle true").expect_status(75);
     gate.open();
-    pause.finish().stderr_contains("no job runs any more").expect_status(0);
+    pause.finish().stderr_contains("no paused job runs any more").expect_status(0);
     assert!((1..=2000).contains(&server.redis.pttl("idle")) && earlier.stdout_so_far().is_empty());
     earlier.finish().stdout("ran\n").expect_status(0);
 }

@@ -350,7 +350,8 @@ fn a_pause_inside_a_slot_says_whether_the_next_job_can_start_there() {
         let server = Server::start();
         let run =
             |line: &str| Run::on(&server, line.split(' ')).env("REDLOCK_RUN_SLOT", slot).finish();
-        let paused = run("-k g --slots 3 redlock-run pause g").stderr_contains("no other job runs");
+        let paused =
+            run("-k g --slots 3 redlock-run pause g").stderr_contains("no other paused job runs");
         paused.stderr_contains(said[0]).stderr_contains(said[1]).expect_status(0);
         run("-k g --slots 3 -nq true").expect_status(next_job);
     }

@@ -323,11 +323,7 @@ fn report_taken_locks(
         } else {
             format!("{} locks are", keys.len())
         };
-        let unknown = if names.has_patterns() {
-            "; patterns do not match jobs that have never run"
-        } else {
-            ""
-        };
+        let unknown = if names.has_patterns() { messages::PATTERN_CAVEAT } else { "" };
         say(&format!("{locks} held until {}{unknown}", messages::format_token_expiry(token)));
     } else if let Some(number) = chosen_slot {
         say(&format!(

@@ -281,13 +281,12 @@ impl PauseCommand<'_> {
         }
         report_other_pauses(pausing);
         let Some(length) = pausing.shortest_remaining_pause() else { return };
-        let unknown = if self.names.has_patterns() {
-            "; patterns do not match jobs that have never run"
+        let unknown = if self.names.has_patterns() { messages::PATTERN_CAVEAT } else { "" };
+        let job = if pausing.locks_held_by_outer_run().next().is_some() {
+            "other paused job"
         } else {
-            ""
+            "paused job"
         };
-        let job =
-            if pausing.locks_held_by_outer_run().next().is_some() { "other job" } else { "job" };
         let until = messages::format_time_from_now(length);
         if self.has_announced_pause {
             say(&format!("no {job} runs any more; the pause lasts until {until}{unknown}"));
