@@ -79,6 +79,17 @@ fn it_claims_nothing_about_a_job_that_no_pattern_finds() {
 }
 
 #[test]
+fn whoever_gives_up_waiting_names_the_pause() {
+    let server = Server::start();
+    succeed(&server, "pause --note migration job");
+    for line in ["-w 1s -k job true", "acquire -w 1s --ttl 1m job"] {
+        let outcome = run(&server, line);
+        outcome.check(!outcome.stderr_text().contains("acquire"), "no word of acquire");
+        outcome.stderr_contains(" paused by ").stderr_contains("(migration)").expect_status(75);
+    }
+}
+
+#[test]
 fn it_waits_for_a_running_job_and_its_length_counts_from_the_end_of_that() {
     let server = Server::start();
     let gate = Gate::new(&server);
