@@ -3,6 +3,26 @@
 use crate::client::{Fault, FaultKind};
 use crate::escape::{escape, quote};
 use crate::key::{Key, SideKey};
+use crate::schedule::StartCondition;
+use crate::stored::Holder;
+
+/// Whether a hint may suggest `--no-trace` if the counter of fencing tokens cannot be used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FencingNeed {
+    Optional,
+    /// `acquire`, `--standby` and the options for a start condition all reject `--no-trace`.
+    Required,
+}
+
+impl FencingNeed {
+    pub fn of(holder: &Holder, condition: Option<StartCondition>) -> Self {
+        if holder.program == Holder::ACQUIRE_PROGRAM_NAME || holder.standby || condition.is_some() {
+            Self::Required
+        } else {
+            Self::Optional
+        }
+    }
+}
 
 /// Builds the fault for a server whose Lua scripts give other results than those of Redis. `step`
 /// names the action that the server failed to do.
@@ -22,15 +42,20 @@ pub fn not_a_lock_fault(key: &Key, kind: &str) -> Fault {
 }
 
 /// Builds the fault for a side key whose value redlock-run has not written.
-pub(super) fn foreign_side_key_fault(name: &[u8], side_key: SideKey) -> Fault {
-    let name = quote(name);
-    let (what, hint) = match side_key {
-        SideKey::Fence => {
-            ("the counter of fencing tokens", ", or turn fencing tokens off with --no-trace")
-        }
-        SideKey::Newest => ("the record of the newest run of --newest", ""),
-        _ => ("the record of the last run of --once-per", ""),
+pub(super) fn foreign_side_key_fault(
+    name: &[u8],
+    side_key: SideKey,
+    fencing: FencingNeed,
+) -> Fault {
+    let what = match side_key {
+        SideKey::Fence => "the counter of fencing tokens",
+        SideKey::Newest => "the record of the newest run of --newest",
+        _ => "the record of the last run of --once-per",
     };
-    let text = format!("{name}, {what}, holds something else");
+    let hint = match (side_key, fencing) {
+        (SideKey::Fence, FencingNeed::Optional) => ", or turn fencing tokens off with --no-trace",
+        _ => "",
+    };
+    let text = format!("{}, {what}, holds something else", quote(name));
     Fault::new(FaultKind::NotALock, text).with_hint(format!("choose another --key{hint}"))
 }

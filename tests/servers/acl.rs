@@ -274,6 +274,25 @@ fn without_access_to_the_fence_key_the_hint_suggests_no_trace() {
 }
 
 #[test]
+fn no_hint_about_the_fence_key_suggests_no_trace_to_a_call_that_rejects_it() {
+    let (denying, occupied) = (Server::start(), Server::start());
+    denying.redis.send(&["ACL", "SETUSER", "default", "resetkeys", "~job", "~job:[^f]*"]);
+    occupied.redis.send(&["SET", "job:fence", "other data"]);
+    for line in [
+        "acquire --ttl 1m job",
+        "--schedule @yearly -k job true",
+        "--newest 1 -k job true",
+        "--standby -k job true",
+    ] {
+        for (server, code) in [(&denying, 77), (&occupied, 76)] {
+            let outcome = Run::on(server, line.split(' ')).finish();
+            outcome.check(!outcome.stderr_text().contains("--no-trace"), "no --no-trace");
+            outcome.stderr_contains("fencing tokens").stderr_contains("hint: ").expect_status(code);
+        }
+    }
+}
+
+#[test]
 fn the_key_pattern_in_the_hint_is_escaped() {
     let server = server_with_user("");
     let run = |key: &str| {
