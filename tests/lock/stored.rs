@@ -8,7 +8,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, stalls, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 10] = [
+const RELEASES: [&str; 11] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
@@ -20,6 +20,7 @@ const RELEASES: [&str; 10] = [
     include_str!("../fixtures/stored-9a9faf3"),
     // This also stands for 1.6.0 (c887958), which stores the same.
     include_str!("../fixtures/stored-84564a6a"),
+    include_str!("../fixtures/stored-c40dea1b"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
