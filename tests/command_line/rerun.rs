@@ -4,13 +4,14 @@
 use std::fs;
 use std::path::Path;
 
-use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
+use nix::sys::signal::Signal::SIGTERM;
 use serde_json::Value;
 
 use super::check_crontab::random_command;
 use crate::support::job_dir::chmod;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::past::pass;
+use crate::support::pty::Pty;
 use crate::support::rng::Rng;
 use crate::support::run::path_with_the_program;
 use crate::support::wait::SOON;
@@ -115,30 +116,40 @@ fn a_success_clears_the_failure_of_a_tick_from_the_alert() {
     alert().expect_status(0);
 }
 
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Interruption {
+    CtrlC,
+    HangUp,
+    Term,
+    Stop,
+}
+
 #[test]
 fn a_rerun_that_is_cut_short_is_no_success_although_its_job_exits_with_0() {
     let code = r#"trap "exit 0" HUP INT TERM; echo ready; while :; do sleep 0.05; done"#;
-    for (option, signal) in [
-        ("--schedule @yearly", Some(SIGINT)),
-        ("--schedule @yearly", Some(SIGHUP)),
-        ("--once-per 1d", Some(SIGTERM)),
-        ("--schedule @yearly", None),
+    for (option, how) in [
+        ("--schedule @yearly", Interruption::CtrlC),
+        ("--schedule @yearly", Interruption::HangUp),
+        ("--once-per 1d", Interruption::Term),
+        ("--schedule @yearly", Interruption::Stop),
     ] {
         let host = Host::with_jobs(&format!("@yearly exec redlock-run {option} -k a -c '{code}'"));
-        let mut rerun = host.rerun("a").spawn();
-        rerun.wait_for_stdout("ready\n");
-        match signal {
-            Some(signal) => rerun.signal(signal),
-            None => host.shell("redlock-run stop a").finish().any_output().expect_status(0),
+        let call = |args| host.shell(&format!("redlock-run {args}")).finish().any_output();
+        let mut terminal = Pty::spawn(host.rerun("a").into_command());
+        terminal.read_until("ready");
+        match how {
+            Interruption::CtrlC => terminal.write("\x03"),
+            Interruption::HangUp => terminal.hang_up(),
+            Interruption::Term => terminal.leader().signal(SIGTERM),
+            Interruption::Stop => call("stop a").expect_status(0),
         }
-        rerun.finish().any_output().expect_status(0);
-        let status = host.shell("redlock-run status --json a").finish().stdout_text();
-        let status: Value = status.parse().expect("JSON");
-        assert_eq!(status["last_run"]["for_tick"], true, "{status}");
-        assert!(status["last_success_at"].is_null(), "{status}");
+        wait_until("the rerun is recorded", SOON, || host.server.redis.exists("a:last"));
+        let status: Value = call("status --json a").stdout_text().parse().expect("JSON");
+        let run = &status["last_run"];
+        assert!(run["code"] == 0 && run["for_tick"] == true, "{how:?}: {status}");
+        assert!(status["last_success_at"].is_null(), "{how:?}: {status}");
         // A run that somebody has stopped is no failure either.
-        let alert = host.shell("redlock-run status --failed").finish();
-        alert.any_output().expect_status(signal.is_some().into());
+        call("status --failed").expect_status((how != Interruption::Stop).into());
     }
 }
 
