@@ -9,6 +9,7 @@ use redlock_run::child::{
 };
 use redlock_run::client::{Interrupt, NoInterrupt, sleep_until};
 use redlock_run::clock::BootTime;
+use redlock_run::lease::Lease;
 use redlock_run::protocol::StopKind;
 use redlock_run::run::RunningJob;
 use std::os::fd::BorrowedFd;
@@ -22,6 +23,8 @@ pub(crate) struct Job {
     pub(crate) cleans_up: Duration,
     /// Called at its start, with its `REDLOCK_RUN_HELD`.
     pub(crate) starts: Option<Box<dyn FnOnce(String) + Send>>,
+    /// Called with the `valid_until` of each lease that it runs under.
+    pub(crate) checks_lease: Option<fn(BootTime)>,
 }
 
 pub(crate) struct Running {
@@ -30,10 +33,13 @@ pub(crate) struct Running {
     exits: BootTime,
     cleans_up: Duration,
     reason: JobEndReason,
+    checks_lease: Option<fn(BootTime)>,
+    /// How long each lease lasts after its TERM. The shared state lacks the end of the lease.
+    valid_after_term: Duration,
 }
 
 impl Job {
-    pub(crate) fn start(self, shared: SharedState, held: String) -> Running {
+    pub(crate) fn start(self, shared: SharedState, lease: Lease, held: String) -> Running {
         if let Some(starts) = self.starts {
             starts(held);
         }
@@ -42,6 +48,8 @@ impl Job {
             exits: now() + self.lasts,
             cleans_up: self.cleans_up,
             reason: JobEndReason::Itself,
+            checks_lease: self.checks_lease,
+            valid_after_term: lease.valid_until.saturating_duration_since(lease.term_at),
         }
     }
 }
@@ -58,6 +66,9 @@ impl RunningJob for Running {
         loop {
             let (term_at, ends) = (self.shared.term_at(), self.ends());
             history().holds.get_mut(&current_process()).unwrap().until = ends;
+            if let Some(check) = self.checks_lease {
+                check(term_at + self.valid_after_term);
+            }
             if self.reason == JobEndReason::Itself && term_at <= now().min(ends) {
                 (self.reason, self.exits) = (JobEndReason::Lease, ends);
                 return JobEvent::TermSent(TerminationTrigger::Lease);

@@ -17,6 +17,8 @@ pub(crate) enum Event {
     DelayForAcquire,
     DelayLost,
     DelayReleased,
+    SlowForALease,
+    SlowNearTheEnd,
 }
 
 impl Event {
@@ -41,6 +43,7 @@ impl Event {
                 (Self::JobStopped, 300),
                 (Self::StepUnderKeptLock, 300),
             ],
+            Scenario::Slow => &[(Self::SlowForALease, 60), (Self::SlowNearTheEnd, 60)],
         };
         with_fewest_seeds
             .iter()
