@@ -37,3 +37,5 @@ mod replicas;
 mod sentinel;
 /// Sentinels that are listed, but gone.
 mod silent_sentinels;
+/// A holder, a waiter and `--keep-alive` go on when any one server fails.
+mod survival;

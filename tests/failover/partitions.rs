@@ -50,7 +50,7 @@ pub(super) const RUNS_FOREVER: &str = "while :; do sleep 0.05; done";
 
 /// Starts a Redis that the other hosts of the test network can reach. Its user `blind` may not ask
 /// which replicas have confirmed.
-fn redis(options: &[&str]) -> Server {
+pub(super) fn redis(options: &[&str]) -> Server {
     let reachable = ["--bind", "0.0.0.0", "--protected-mode", "no", "--port", "6379"];
     let blind = ["--user", "blind", "on", ">pw", "~*", "+@all", "-info"];
     Server::start_with(&[&reachable[..], &blind, options].concat())
@@ -342,27 +342,6 @@ fn jobs_do_not_overlap_when_a_cluster_replaces_a_partitioned_master() {
             cluster.servers[owner].redis.calls("blpop") > 0
         });
         assert_takeover(&network, &cluster.servers, &[owner], &mut holder, &mut waiter, trial);
-    });
-}
-
-/// Renewals do not count until the other nodes mark the replica as failed.
-#[test]
-fn a_job_survives_the_failure_of_its_masters_replica() {
-    if !network::possible() {
-        return;
-    }
-    // On a busy machine the other nodes need a while to agree.
-    let ttl = if uses_defaults() { lease() } else { Duration::from_secs(16) };
-    in_parallel(trials(1), |_| {
-        let network = Network::new(6);
-        let mut cluster = start_cluster(&network);
-        let owner = cluster.initial_master_of(KEY);
-        let dir = cluster.servers[0].dir().to_owned();
-        let mut holder =
-            network.on(owner, || run(ttl, &[], &network.address(owner), &dir, RUNS_FOREVER));
-        holder.job();
-        cluster.servers[owner + 3].kill();
-        stays("the job keeps running", ttl * 3 / 2, || holder.status().is_none());
     });
 }
 

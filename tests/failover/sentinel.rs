@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use nix::sys::signal::Signal::SIGTERM;
-
 use crate::support::jobs::{Gate, KEY, SLEEPS};
 use crate::support::sentinels::{MASTER, SentinelGroup};
 use crate::support::wait::{SOON, stays};
@@ -117,19 +115,6 @@ fn a_lock_that_no_replica_confirms_is_released_although_a_sentinel_hangs() {
         run(&watched, &["--ttl", "1h", "-w", wait], "true").finish().any_output().expect_status(69);
         wait_until("the lock is released", SOON, || !watched.servers[0].redis.exists(KEY));
     }
-}
-
-#[test]
-fn with_all_replicas_down_the_master_is_enough() {
-    let watched = SentinelGroup::start(1, None, None);
-    let mut holder = run(&watched, &["--ttl", "10s"], SLEEPS).spawn();
-    holder.job();
-    watched.servers[1].pause();
-    // Longer than the lease.
-    stays("the job keeps running", Duration::from_secs(12), || holder.status().is_none());
-    holder.signal(SIGTERM);
-    holder.finish().any_output().expect_signal(SIGTERM);
-    run(&watched, &["-n"], "echo ran").finish().stdout("ran\n").expect_status(0);
 }
 
 #[test]

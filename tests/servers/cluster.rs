@@ -171,28 +171,6 @@ fn an_unresponsive_replica_is_noticed_when_the_key_has_a_hash_tag() {
 }
 
 #[test]
-fn a_job_outlives_its_master_if_a_replica_takes_over() {
-    let mut cluster = Cluster::start(1);
-    // The first master has the replica.
-    let key = cluster.key_on(0);
-    let known = cluster.url(1);
-    let args = ["--ttl", "40s", "--key", &key, "--", "sh", "-c", SLEEPS];
-    let mut holder = Run::without_url(args).env("REDLOCK_RUN_URL", known).spawn();
-    holder.job();
-    let has_the_lock =
-        |server: &Server| server.redis.query::<Vec<String>>(&["KEYS", "*"]).contains(&key);
-    wait_until("the replica has the lock", SOON, || has_the_lock(&cluster.servers[3]));
-    fail_over_first_master(&mut cluster);
-    let promoted = &cluster.servers[3].redis;
-    let before = promoted.calls("pexpire");
-    wait_until("the lock is renewed at the replica", Duration::from_secs(40), || {
-        promoted.calls("pexpire") > before
-    });
-    holder.signal(SIGTERM);
-    holder.finish().any_output().expect_signal(SIGTERM);
-}
-
-#[test]
 fn a_run_waits_while_two_servers_send_it_to_each_other() {
     let cluster = Cluster::start(0);
     let (key, owner) = (cluster.key_on(0), &cluster.servers[0].redis);

@@ -79,9 +79,10 @@ impl Sentinel {
         self.child = Self::spawn(&self.config_file);
     }
 
-    fn signal(&self, signal: Signal) {
+    /// Stops the Sentinel as a hung machine would.
+    pub(crate) fn pause(&self) {
         let pid = i32::try_from(self.child.id()).expect("a pid");
-        kill(Pid::from_raw(pid), signal).expect("it is our child");
+        kill(Pid::from_raw(pid), Signal::SIGSTOP).expect("it is our child");
     }
 
     pub(crate) fn address(&self) -> String {
@@ -291,7 +292,7 @@ impl SentinelGroup {
 
     /// Stops one of the Sentinels as a hung machine would.
     pub(crate) fn stop_sentinel(&self, index: usize) {
-        self.sentinels[index].signal(Signal::SIGSTOP);
+        self.sentinels[index].pause();
     }
 }
 
