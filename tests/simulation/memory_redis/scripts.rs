@@ -28,11 +28,9 @@ impl Scripts {
         })?;
         lua.load(REDIS).call::<()>(pcall)?;
         let mut compiled = BTreeMap::new();
-        for (name, script) in SCRIPTS {
-            compiled.insert(
-                script.text,
-                (*name, lua.load(script.text).set_name(*name).into_function()?),
-            );
+        let texts = SCRIPTS.iter().map(|(name, script)| (*name, script.text));
+        for (name, text) in texts.chain([("cluster_probe", "return 1")]) {
+            compiled.insert(text, (name, lua.load(text).set_name(name).into_function()?));
         }
         Ok(Self { lua, compiled })
     }
