@@ -13,8 +13,8 @@ use crate::client::{Denied, Fault, FaultKind, Interrupt, Nodes, Patience, Reques
 use crate::clock::BootTime;
 use crate::key::{Key, SideKey};
 use crate::protocol::{
-    FencingNeed, LockMode, ReleaseReason, ReleaseReply, ReleaseRequest, RunRecords,
-    drop_denied_side_keys, drop_next_optional_key,
+    LockMode, ReleaseReason, ReleaseReply, ReleaseRequest, RunRecords, drop_denied_side_keys,
+    drop_next_optional_key,
 };
 use crate::stored::{Ticket, Token};
 use policy::ReleasePolicy;
@@ -258,7 +258,7 @@ fn release_with_retries(
         {
             // Leave out only the side keys that the ACL denies, and still write the others. If the
             // tick record were left out needlessly, another host would run the same tick again.
-            match drop_denied_side_keys(nodes, key, FencingNeed::Optional, interrupt) {
+            match drop_denied_side_keys(nodes, key, interrupt) {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => nodes.leave_out_side_keys(&SideKey::ALL),
                 Err(_) => return ReleaseOutcome::Interrupted,
