@@ -26,8 +26,11 @@ fn begin_slow_sync(cluster: &Cluster) {
     replica.redis.send(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
     let id: String = master.query(&["CLUSTER", "MYID"]);
     replica.redis.send(&["CLUSTER", "REPLICATE", &id]);
+    let knows_it = |server: &Server| {
+        server.redis.query::<String>(&["CLUSTER", "NODES"]).contains(&format!("slave {id}"))
+    };
     wait_until("all know the replica, which loads", SOON, || {
-        is_loading(replica) && cluster.all_list(|nodes| nodes.contains(&format!("slave {id}")))
+        is_loading(replica) && cluster.servers[..3].iter().all(knows_it)
     });
 }
 

@@ -123,7 +123,7 @@ fn a_signal_storm_while_the_job_dies_of_a_signal_does_not_change_the_status() {
 
 // During the release.
 
-/// Pauses Redis, then makes the job exit with 3, so the release hangs for 2 s. Returns the run and
+/// Pauses Redis, then makes the job exit with 3, so the release hangs. Returns the run and
 /// when its job exited.
 fn start_hanging_release(server: &Server, stop_signal: Option<Signal>) -> (Running, Instant) {
     let gate = Gate::new(server);
@@ -147,21 +147,18 @@ fn wait_for_delivery(run: &Running) {
     });
 }
 
-/// Half of the release timeout of 2 s: distinguishes an aborted release from one that timed out.
+/// Half of the 2 s for which a release withstands one signal.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 #[test]
-fn one_signal_does_not_abort_a_hanging_release() {
+fn one_signal_does_not_abort_a_hanging_release_at_once() {
     for signal in [SIGTERM, SIGINT] {
         let server = Server::start();
         let (mut run, since) = start_hanging_release(&server, None);
         run.signal(signal);
         let outcome = run.finish();
         assert!(since.elapsed() >= AT_ONCE, "gave up after {:?}", since.elapsed());
-        outcome
-            .stdout(run.stdout_so_far())
-            .stderr_contains("could not confirm the release")
-            .expect_status(3);
+        outcome.stdout(run.stdout_so_far()).stderr_contains("gave up releasing").expect_status(3);
     }
 }
 
