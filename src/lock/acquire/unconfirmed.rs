@@ -58,7 +58,7 @@ mod tests {
         for silent_before in [[1, 1], [0, 1]] {
             let mut attempts = UnconfirmedAttempts::default();
             let before = silent_before.into_iter().cycle().take(3000);
-            for (number, silent) in (0..).zip(before.chain([3; 3000])) {
+            for (number, silent) in (0..).zip(before.chain(vec![3; 3000])) {
                 attempts.note_silent_nodes(silent);
                 attempts.add(Token::from(number));
             }
