@@ -208,9 +208,9 @@ fn a_run_resubscribes_after_an_outage() {
     let proxy = Proxy::on_socket(&server);
     let _run = sh(&server, &["--ttl", "15s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url()).spawn();
     // Wait for the second renewal: an outage during the first subscription looks like a proxy that
-    // cannot subscribe.
+    // cannot subscribe. The grant and the record of the start are scripts too.
     wait_until("the run has subscribed", SOON, || {
-        subscribers(&server) == 1 && server.redis.calls("eval") >= 3
+        subscribers(&server) == 1 && server.redis.calls("eval") >= 4
     });
     proxy.set(Mode::Reset);
     wait_until("new connections fail, too", SOON, || {
