@@ -5,11 +5,13 @@ use nix::sys::signal::Signal::SIGTERM;
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::{Run, Server};
 
+/// The delay is limited to a quarter of the time until the next tick. Tests run at noon in their
+/// time zone, so two hours fit on every day of the year.
 #[test]
 fn verbose_announces_the_delay_of_splay() {
     let server = Server::start();
-    let mut run = sh(&server, &["-v", "--splay", "9h", "--schedule", "@yearly"], "true").spawn();
-    run.wait_for_stderr("first, because --splay adds a random delay of up to 9h");
+    let mut run = sh(&server, &["-v", "--splay", "2h", "--schedule", "@daily"], "true").spawn();
+    run.wait_for_stderr("first, because --splay adds a random delay of up to 2h");
     run.signal(SIGTERM);
     run.finish().stderr_contains("sleeping ").expect_signal(SIGTERM);
 }
