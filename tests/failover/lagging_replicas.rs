@@ -7,7 +7,8 @@ use crate::support::cluster::Cluster;
 use crate::support::jobs::{Gate, KEY};
 use crate::support::lease::await_renewal;
 use crate::support::sentinels::{SentinelGroup, at};
-use crate::support::{Run, Server, stalls};
+use crate::support::wait::SOON;
+use crate::support::{Run, Server, stalls, wait_until};
 
 /// With this lease, renewals are 3 s apart at the fast pace, and 13 s at the slow one.
 fn assert_renews_at_the_fast_pace(call: &dyn Fn(&[&str]) -> Run, master: &Server) {
@@ -44,4 +45,48 @@ fn a_release_that_a_replica_confirms_late_needs_no_warning() {
     run.keeps_running(Duration::from_secs(3));
     cluster.servers[3].resume();
     run.finish().stdout(run.stdout_so_far()).expect_status(0);
+}
+
+fn await_wait_command(master: &Server) {
+    wait_until("the master waits for its replica", SOON, || {
+        let clients: String = master.redis.query(&["CLIENT", "LIST"]);
+        clients.lines().any(|line| line.contains(" flags=b") && line.contains(" cmd=wait "))
+    });
+}
+
+#[test]
+fn a_release_needs_no_warning_if_the_master_hangs_only_after_its_reply() {
+    let cluster = Cluster::start_with(1, &["--cluster-node-timeout", "15000"]);
+    let (master, replica) = (&cluster.servers[0], &cluster.servers[3]);
+    let (key, gate) = (cluster.key_on(0), Gate::new(master));
+    let script = format!("echo $$; {}", gate.wait());
+    let args = ["-q", "--ttl", "10m", "--command-timeout", "2s", "-k", &key, "-c", &script];
+    let mut run = Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(0)).spawn();
+    run.job();
+    replica.pause();
+    gate.open();
+    wait_until("the master has released the lock", SOON, || !master.redis.exists(&key));
+    await_wait_command(master);
+    master.pause();
+    run.keeps_running(Duration::from_secs(3));
+    replica.resume();
+    master.resume();
+    run.finish().stdout(run.stdout_so_far()).expect_status(0);
+}
+
+/// The node in the URL hangs too, so the undo arrives only if it goes straight to the master.
+#[test]
+fn a_grant_whose_confirmation_times_out_is_undone_without_a_new_redirection() {
+    let cluster = Cluster::start_with(1, &["--cluster-node-timeout", "15000"]);
+    let (master, key) = (&cluster.servers[0], cluster.key_on(0));
+    cluster.servers[3].pause();
+    let args = ["-n", "--ttl", "10m", "--command-timeout", "4s", "-k", &key, "echo", "ran"];
+    let mut run = Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(1)).spawn();
+    await_wait_command(master);
+    assert!(master.redis.exists(&key));
+    master.pause();
+    cluster.servers[1].pause();
+    run.finish().stderr_contains("timed out").expect_status(69);
+    cluster.servers.iter().for_each(Server::resume);
+    wait_until("the lock is free", SOON, || !master.redis.exists(&key));
 }
