@@ -47,13 +47,6 @@ fn a_release_that_a_replica_confirms_late_needs_no_warning() {
     run.finish().stdout(run.stdout_so_far()).expect_status(0);
 }
 
-fn await_wait_command(master: &Server) {
-    wait_until("the master waits for its replica", SOON, || {
-        let clients: String = master.redis.query(&["CLIENT", "LIST"]);
-        clients.lines().any(|line| line.contains(" flags=b") && line.contains(" cmd=wait "))
-    });
-}
-
 #[test]
 fn a_release_needs_no_warning_if_the_master_hangs_only_after_its_reply() {
     let cluster = Cluster::start_with(1, &["--cluster-node-timeout", "15000"]);
@@ -66,7 +59,7 @@ fn a_release_needs_no_warning_if_the_master_hangs_only_after_its_reply() {
     replica.pause();
     gate.open();
     wait_until("the master has released the lock", SOON, || !master.redis.exists(&key));
-    await_wait_command(master);
+    wait_until("the master waits for its replica", SOON, || master.waiters() == 1);
     master.pause();
     run.keeps_running(Duration::from_secs(3));
     replica.resume();
@@ -82,7 +75,7 @@ fn a_grant_whose_confirmation_times_out_is_undone_without_a_new_redirection() {
     cluster.servers[3].pause();
     let args = ["-n", "--ttl", "10m", "--command-timeout", "4s", "-k", &key, "echo", "ran"];
     let mut run = Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(1)).spawn();
-    await_wait_command(master);
+    wait_until("the master waits for its replica", SOON, || master.waiters() == 1);
     assert!(master.redis.exists(&key));
     master.pause();
     cluster.servers[1].pause();
