@@ -163,7 +163,7 @@ fn an_invalid_settings_file_exits_78_with_file_name_and_line() {
     refused(&server, run("/etc"), 78, &["/etc", "directory"]);
     for (text, part) in [
         ("\n# one\nREDLOCK_RUN_WAIT=5s\n", ", line 3: not a setting"),
-        ("REDLOCK_RUN_TTL=5s\n", "REDLOCK_RUN_TTL without REDLOCK_RUN_URL"),
+        ("REDLOCK_RUN_TTL=5s\n", "REDLOCK_RUN_TTL requires REDLOCK_RUN_URL"),
         ("redis://:S3cret@h?db=1", ", line 1: not a setting"),
         ("REDLOCK_RUN_URL=redis://:S3cret@h:x", ", line 1: REDLOCK_RUN_URL: the port"),
         ("REDLOCK_RUN_URL=redis://:S3cret@a redis://b redis://a/2", "a:6379 is listed twice"),

@@ -365,7 +365,7 @@ fn a_lock_delay_protects_a_step_of_1_2_0_until_its_release() {
         let mut waiter = waiters.wait("waiter", &[], ":");
         wait_until("the new run waits", SOON, || server.redis.calls("blpop") > 0);
         server.redis.send(&["FLUSHALL"]);
-        waiter.wait_for_stderr("keeping it closed");
+        waiter.wait_for_stderr("keeping it blocked");
         step.finish().any_output().expect_status(79);
         run(&["status", KEY]).finish().stdout_contains("held by a lock delay").expect_status(0);
         run(&["release", "--token", token.trim(), KEY]).finish().any_output().expect_status(79);

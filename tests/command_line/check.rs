@@ -37,15 +37,15 @@ fn a_healthy_server_exits_0() {
 fn a_risky_setting_exits_1_with_a_hint() {
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
     check(&server, &[])
-        .stdout_contains("allkeys-lru: when memory is full, the server may drop a lock")
+        .stdout_contains("allkeys-lru: when memory is full, the server may evict locks")
         .stdout_contains("CONFIG SET maxmemory-policy noeviction")
-        .stdout_contains("a restart without a snapshot, forgets its locks")
+        .stdout_contains("locks are lost on a crash, or on a restart without a snapshot")
         .expect_status(1);
     let server =
         Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"]);
     check(&server, &[])
-        .stdout_contains("volatile-lru: when memory is full, the server drops locks first")
-        .stdout_contains("; for a managed service, in its parameter group")
+        .stdout_contains("volatile-lru: when memory is full, the server evicts locks first")
+        .stdout_contains("hint: on a managed service, set that policy in the parameter group")
         .expect_status(1);
     let server = healthy();
     let file = server.dir().join("password");
@@ -76,7 +76,7 @@ fn one_dead_node_of_three_warns_and_a_duplicate_node_exits_78() {
     let on = |urls: &str| Run::without_url(["check"]).env("REDLOCK_RUN_URL", urls).finish();
     on(&urls)
         .stdout_contains("127.0.0.1:1: connection refused")
-        .stdout_contains("2 of 3 servers can hold a lock, 2 are needed")
+        .stdout_contains("2 of 3 servers can hold a lock (2 needed)")
         .expect_status(1);
     let twice = format!(
         "{0} {1} {2}",
@@ -111,14 +111,14 @@ fn a_writable_replica_fails() {
     });
     check(&replica, &[])
         .stdout_contains("FAIL  role         ")
-        .stdout_contains("a replica that can be written to")
+        .stdout_contains("this is a writable replica")
         .expect_status(1);
 }
 
 /// Before 6.2.7, the setting has no effect inside scripts.
 #[test]
 fn check_warns_that_redis_6_2_6_ignores_min_replicas_to_write() {
-    let text = "Redis 6.2.6 ignores min-replicas-to-write inside scripts";
+    let text = "Redis 6.2.6 ignores min-replicas-to-write in Lua scripts";
     let Some(old) = downloads::server("redis-6.2") else { return };
     let settings = ["--appendonly", "yes", "--min-replicas-to-write", "1"];
     check(&Server::start_program(&old, &settings), &[])
@@ -129,7 +129,7 @@ fn check_warns_that_redis_6_2_6_ignores_min_replicas_to_write() {
     let Some(new) = downloads::server("redis-8.8") else { return };
     let outcome = check(&Server::start_program(&new, &settings), &[]);
     outcome
-        .check(!outcome.stdout_text().contains("min-replicas-to-write inside"), "no such warning");
+        .check(!outcome.stdout_text().contains("min-replicas-to-write in Lua"), "no such warning");
     outcome.any_output().expect_status(69);
 }
 
@@ -189,7 +189,7 @@ fn a_host_name_that_resolves_to_two_servers_fails() {
         let port = first.port().to_string();
         let _second = Server::start_with(&["--bind", "127.0.0.2", "--port", &port]);
         check()
-            .stdout_contains("this name leads to different servers: 127.0.0.1 and 127.0.0.2")
+            .stdout_contains("this hostname resolves to different servers: 127.0.0.1 and 127.0.0.2")
             .expect_status(1);
     });
 }
@@ -219,7 +219,7 @@ fn a_user_restricted_to_one_lock_is_asked_for_its_key() {
     let outcome = as_user(&[]);
     outcome.check(!outcome.stdout_text().contains("ACL SETUSER"), "no hint to grant more rights");
     outcome
-        .stdout_contains("hint: give the key of one of your jobs: redlock-run check KEY")
+        .stdout_contains("hint: try one of your jobs' keys: redlock-run check KEY")
         .expect_status(77);
     as_user(&["job"]).any_output().expect_status(0);
 }

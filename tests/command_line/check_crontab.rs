@@ -107,10 +107,10 @@ fn a_file_of_too_many_or_too_long_lines_is_refused_before_it_fills_the_memory() 
             Run::of("sh", ["-c", &line]).in_dir(dir.path()).finish()
         };
         for input in ["seq 600000", "seq 100001", r"seq 100001 | tr '\n' '\r'"] {
-            run(input).stderr_contains("100,000 lines at most").expect_status(78);
+            run(input).stderr_contains("more than 100,000 lines").expect_status(78);
         }
         let one_line = r"yes 'a;' | head -n 2000000 | tr -d '\n' | sed 's/^/@daily /'";
-        run(one_line).stderr_contains("128 KiB at most").expect_status(78);
+        run(one_line).stderr_contains("longer than 128 KiB").expect_status(78);
         run("seq 100000").any_output().expect_status(1);
     }
 }
@@ -122,7 +122,7 @@ fn the_count_names_the_ignored_lines() {
     let line = format!("echo '{mark}\n{RIGHT}{RIGHT}@daily a {mark}' | redlock-run check-crontab");
     let mut terminal = Pty::spawn(Run::of("sh", ["-c", &line]).into_command());
     terminal.read_until("ok: 1 job checked, 2 ignored (lines 2, 4)");
-    terminal.read_until("line 2: the mark does not unwrap a job");
+    terminal.read_until("line 2: the ignore comment does not unwrap a job");
     assert_eq!(terminal.wait().code(), Some(0));
 }
 
@@ -139,8 +139,10 @@ fn only_a_terminal_hears_of_an_option_that_goes_to_the_job() {
     check(&crontab).expect_status(0);
     let line = format!("echo '{crontab}' | redlock-run check-crontab; echo code $?");
     let shown = Pty::spawn(Run::of("sh", ["-c", &line]).into_command()).read_until("code 0");
-    let remarks: Vec<_> =
-        shown.lines().filter_map(|line| Some(line.split_once(" stands behind")?.0)).collect();
+    let remarks: Vec<_> = shown
+        .lines()
+        .filter_map(|line| Some(line.split_once(" comes after the program name")?.0))
+        .collect();
     assert_eq!(remarks, ["line 1: --time-limit", "line 4: --ttl"]);
     assert!(!shown.contains("s3cret"), "{shown}");
 }
@@ -150,7 +152,7 @@ fn bad_input_gets_one_message() {
     for (line, message, code) in [
         ("echo '@daily www-data a' | redlock-run check-crontab", "add --system", 64),
         ("redlock-run check-crontab /no/file", "crontab -l | redlock-run check-crontab", 78),
-        ("yes 2>/dev/null | redlock-run check-crontab", "4 MiB at most", 78),
+        ("yes 2>/dev/null | redlock-run check-crontab", "larger than 4 MiB", 78),
         ("echo '@daily a' | redlock-run check-crontab >/dev/full", "cannot write", 71),
     ] {
         let outcome = Run::of("sh", ["-c", line]).finish();

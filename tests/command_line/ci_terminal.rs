@@ -49,7 +49,7 @@ fn a_waiting_acquire_says_that_it_has_stored_a_lock_delay() {
     wait_until("acquire waits", SOON, || server.waiters() == 1);
     holder.signal(SIGSTOP);
     server.redis.send(&["FLUSHALL"]);
-    waiter.wait_for_stderr("Redis has forgotten lock 'job'; keeping it closed while ");
+    waiter.wait_for_stderr("Redis has forgotten lock 'job'; keeping it blocked because ");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn slow_an_unanswered_question_ends_after_30_seconds_and_changes_nothing() {
     at_a_desk.read_until("Type yes");
     terminal.read_until("Type yes");
     stays("the lock is held", Duration::from_secs(25), || server.redis.exists(KEY));
-    terminal.read_until("no answer came within 30s");
+    terminal.read_until("no answer within 30s");
     assert!(started.elapsed() >= Duration::from_secs(30));
     terminal.read_until("</dev/null");
     terminal.read_until("nothing was changed");

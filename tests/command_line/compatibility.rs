@@ -373,7 +373,7 @@ fn an_old_run_takes_force_for_a_plain_stop_and_a_timeout_for_a_failure() {
                 .spawn();
         holder.job();
         let stop = run(program().as_ref(), &["stop", "--force", "--wait", "1500ms", KEY]).finish();
-        stop.stderr_contains("takes --force for a plain stop").expect_status(75);
+        stop.stderr_contains("treat --force as a plain stop").expect_status(75);
         holder.wait_for_stdout("TERM\n");
         let script = "trap 'exit 0' TERM; sleep 600 & wait";
         let timed_out =

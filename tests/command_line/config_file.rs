@@ -142,7 +142,7 @@ fn colour_codes_from_a_terminal_are_named() {
     let text = format!("\x1b[32mREDLOCK_RUN_URL={}\x1b[0m\n", server.url());
     with_settings(&server, &text)
         .finish()
-        .stderr_contains("line 1: contains the colour codes")
+        .stderr_contains("line 1: contains terminal escape codes")
         .expect_status(78);
 }
 
@@ -150,7 +150,8 @@ fn colour_codes_from_a_terminal_are_named() {
 fn check_warns_of_a_password_anywhere_in_a_file_that_all_can_read() {
     let [server, other] = [(); 2].map(|()| Server::start_on_port(&[]));
     let (file, at) = (server.dir().join("settings"), format!("127.0.0.1:{}", server.port()));
-    let warning = format!("{} has a password, and can be read by others", file.display());
+    let warning =
+        format!("{} contains a password and is accessible to other users", file.display());
     for (text, has_password) in [
         (format!("redis://{at}\nREDLOCK_RUN_PASSWORD=secret"), true),
         (format!("redis://:secret@{at}"), true),
@@ -176,6 +177,6 @@ fn check_does_not_warn_of_a_readable_config_file_that_it_does_not_use() {
     chmod(&file, 0o644);
     for run in [Run::without_url(["check", "--url", &server.url()]), Run::on(&server, ["check"])] {
         let outcome = run.env("REDLOCK_RUN_CONFIG", &file).finish();
-        outcome.check(!outcome.stdout_text().contains("read by others"), "no warning");
+        outcome.check(!outcome.stdout_text().contains("accessible to other users"), "no warning");
     }
 }

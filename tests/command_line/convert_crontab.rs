@@ -132,8 +132,8 @@ fn each_cause_has_one_message_without_arguments() {
         "lines 33, 36: not converted, because @reboot",
         "lines 2-31: a failure in front of the |",
         "lines 3-31: another line probably has the same job",
-        "line 32: on this host, the command's first word is no program",
-        "line 35: this host has no redlock-run",
+        "line 32: on this host, the command's first word was not found",
+        "line 35: on this host, redlock-run is not in",
         "32 jobs will now run on only one host (lines 2-32, 35)",
     ];
     assert!(facts.len() == expected.len() && !messages.contains("secret"), "{messages}");
@@ -162,7 +162,7 @@ fn a_file_from_windows_gives_the_result_of_a_clean_one() {
 #[test]
 fn bad_input_gets_one_message_and_no_output() {
     for (line, message, code) in [
-        ("redlock-run convert-crontab", "as in --name shop", 64),
+        ("redlock-run convert-crontab", "e.g. --name shop", 64),
         ("redlock-run convert-crontab --name ''", "must not be empty", 64),
         ("$convert --prefix shop-", "cannot be combined", 64),
         ("$convert --time-limit 0", "more than 0", 64),
@@ -172,8 +172,8 @@ fn bad_input_gets_one_message_and_no_output() {
         ("echo '@daily root a' | $convert", "add --system", 64),
         ("$convert /no/file", "no such file", 78),
         ("$convert /", "is a directory", 78),
-        ("$convert /dev/zero", "4 MiB at most", 78),
-        ("yes 2>/dev/null | $convert -", "4 MiB at most", 78),
+        ("$convert /dev/zero", "larger than 4 MiB", 78),
+        ("yes 2>/dev/null | $convert -", "larger than 4 MiB", 78),
         (r"printf '@\0d\0' | $convert", "NUL bytes", 78),
         ("echo '@daily a' | $convert >/dev/full", "cannot write to standard output", 71),
     ] {
@@ -198,8 +198,8 @@ fn remarks_name_their_lines_and_leave_the_exit_code_alone() {
     convert(crontab)
         .stdout_contains("\n@reboot d #")
         .stderr_contains("lines 1, 4: these jobs share a flock file")
-        .stderr_contains("line 2: the job probably concerns its own host")
-        .stderr_contains("line 4: Ansible will write the old line again")
+        .stderr_contains("line 2: the job looks host-specific")
+        .stderr_contains("line 4: Ansible will restore the old line")
         .expect_status(0);
 }
 
@@ -208,9 +208,13 @@ fn remarks_name_the_slips_of_an_edit() {
     let wrapped = convert("@daily a").stdout_text();
     let in_shell = convert("@daily b >log").stdout_text().replace("--key", "--ttl 10m --key");
     for (remark, slip, right) in [
-        ("is not the mark", "@daily a # redlock-run ignore", "@daily a # ignore its errors"),
         (
-            "is not the mark",
+            "is not a valid ignore comment",
+            "@daily a # redlock-run ignore",
+            "@daily a # ignore its errors",
+        ),
+        (
+            "is not a valid ignore comment",
             "# Redlock: Ignore\n@daily a",
             "@daily b # redlock-run: ignore\n@daily a",
         ),
@@ -220,7 +224,7 @@ fn remarks_name_the_slips_of_an_edit() {
         ("run twice", "@daily a\n@daily a", "@daily a\n@daily a b"),
         ("the ||", "@daily a || echo failed", "@daily cd b || exit; a"),
         (
-            "is not the mark",
+            "is not a valid ignore comment",
             "## redlock-run: ignore\n@daily a",
             "#@daily b # redlock-run: ignore\n@daily a",
         ),
@@ -241,7 +245,7 @@ fn it_fails_if_the_output_is_the_input_file() {
         Run::of("sh", ["-c", &line]).in_dir(dir.path()).finish()
     };
     for files in ["a >a", "<a >./a", "- <a >>a"] {
-        run(files).stderr_contains("is the input file").expect_status(64);
+        run(files).stderr_contains("the input and output are the same file").expect_status(64);
     }
     for files in ["a >b", "</dev/null >/dev/null"] {
         run(files).any_output().expect_status(0);
@@ -254,7 +258,7 @@ fn a_new_line_has_the_time_limit_and_its_messages_name_the_lock() {
     let line = run.stdin_bytes(b"@daily cd / && nice tail -f /dev/null").finish().stdout_text();
     assert!(line.contains(" --time-limit 50ms --key shop-tail-"), "{line}");
     let key = line.split(' ').find(|word| word.starts_with("shop-")).expect("a key");
-    let job = format!("the job of lock '{key}'");
+    let job = format!("the job for lock '{key}'");
     let mut server = Server::start();
     let url = server.url();
     let start = |options: &str| {

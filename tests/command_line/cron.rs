@@ -211,13 +211,13 @@ fn a_rerun_gives_a_job_what_cron_gives_it() {
 const SYSTEM_FILES: [(&str, &str, &str); 10] = [
     ("plain", ":", "running"),
     ("linked", "mv $f .; ln -s $PWD/linked $f", "running"),
-    ("owner", "chown bin $f", "it does not belong to root"),
-    ("target", "mv $f .; chown bin target; ln -s $PWD/target $f", "it does not belong to root"),
-    ("link", "mv $f .; ln -s $PWD/link $f; chown -h bin $f", "the link does not belong to root"),
-    ("group", "chmod 664 $f", "its group or others may write it"),
-    ("others", "chmod 646 $f", "its group or others may write it"),
-    ("open", "mv $f .; chmod 666 open; ln -s $PWD/open $f", "its group or others may write it"),
-    ("crontab", "mv $f /etc; chmod 664 /etc/crontab", "its group or others may write it"),
+    ("owner", "chown bin $f", "it is not owned by root"),
+    ("target", "mv $f .; chown bin target; ln -s $PWD/target $f", "it is not owned by root"),
+    ("link", "mv $f .; ln -s $PWD/link $f; chown -h bin $f", "the symlink is not owned by root"),
+    ("group", "chmod 664 $f", "it is group- or world-writable"),
+    ("others", "chmod 646 $f", "it is group- or world-writable"),
+    ("open", "mv $f .; chmod 666 open; ln -s $PWD/open $f", "it is group- or world-writable"),
+    ("crontab", "mv $f /etc; chmod 664 /etc/crontab", "it is group- or world-writable"),
     ("readable", "chgrp bin $f; chmod 640 $f", "running"),
 ];
 
@@ -257,7 +257,7 @@ fn a_rerun_uses_the_system_crontabs_that_cron_uses() {
             outcome.stderr_contains(said).expect_status(0);
             assert_eq!(job_dir.read(&output), "ran\nran", "{name}");
         } else {
-            let message = format!("/{name} was not read: cron ignores it, because {said}");
+            let message = format!("/{name} was not read: cron ignores it because {said}");
             outcome.stderr_contains(&message).expect_status(78);
             assert!(!job_dir.has(&output), "{name}");
         }

@@ -117,7 +117,7 @@ impl Scene {
 fn a_free_a_busy_and_a_paused_lock() {
     for scene in [1, 3].map(Scene::new) {
         scene.compare("-k free ./job", Runs, "lock 'free' is free");
-        scene.compare("-k free --shared ./job", Runs, "lock 'free' admits a reader");
+        scene.compare("-k free --shared ./job", Runs, "lock 'free' is available to readers");
         scene.prepare("acquire --ttl 1h busy");
         scene.compare("-k busy -n ./job", Skips(75), "lock 'busy' is held by");
         scene.compare("-k busy -w 0 -E 9 ./job", Skips(9), "lock 'busy' is held by");
@@ -125,7 +125,7 @@ fn a_free_a_busy_and_a_paused_lock() {
         scene.prepare("pause paused");
         scene.compare("-k paused --slots 2 -n ./job", Skips(75), "lock 'paused' is paused by");
         scene.compare("-k paused -w 1h ./job", Waits, "lock 'paused' is paused by");
-        scene.compare("-k busy ./job", Waits, "without a time limit");
+        scene.compare("-k busy ./job", Waits, "would wait indefinitely");
     }
 }
 
@@ -166,7 +166,7 @@ fn a_command_that_cannot_be_started() {
     scene.compare("-k job --schedule NIGHTLY ./missing", Fails(127), "command not found");
     assert!(scene.servers[0].redis.exists("job:last"), "only the real run records it");
     scene.compare("-k job ./text", Fails(126), "cannot be executed");
-    scene.compare("-k job ./crlf", Fails(127), "Windows line ends");
+    scene.compare("-k job ./crlf", Fails(127), "Windows (CRLF) line endings");
     scene.compare("-k job --ttl soon ./job", Fails(64), "--ttl");
 }
 
@@ -200,7 +200,7 @@ fn under_the_token_of_acquire() {
         let token = scene.prepare("acquire --ttl 1h job");
         scene.compare(&format!("-k job --token {token} ./job"), Runs, "it would share lock 'job'");
         scene.variables.push(("REDLOCK_RUN_HELD", token.clone()));
-        scene.compare("-k job --standby ./job", Fails(78), "--standby cannot wait");
+        scene.compare("-k job --standby ./job", Fails(78), "cannot use --standby");
         scene.variables.pop();
         scene.prepare(&format!("release --token {token} job"));
         scene.compare(
@@ -380,7 +380,7 @@ fn a_script_whose_interpreter_env_does_not_find() {
     for (text, hint) in [
         (
             "#!/usr/bin/env sh\r\n",
-            "the script has Windows line ends (CRLF); convert it with dos2unix",
+            "the script has Windows (CRLF) line endings; convert it with dos2unix",
         ),
         ("#! /usr/bin/env  no-such-shell \n", "its #! line names 'no-such-shell'"),
         ("#!/usr/bin/env sh -e\n", "its #! line names 'sh …'"),
@@ -395,7 +395,7 @@ fn a_script_whose_interpreter_env_does_not_find() {
     for (text, note) in [("#!/usr/bin/env -S sh -e\n", false), ("#!/bin/sh -e\r\n", true)] {
         script(text);
         let outcome = scene.dry_run("-k job ./job");
-        outcome.check(outcome.stdout_text().contains("Windows line ends") == note, text);
+        outcome.check(outcome.stdout_text().contains("Windows (CRLF) line endings") == note, text);
         outcome.stdout_contains("would run").expect_status(0);
     }
 }

@@ -11,7 +11,7 @@ use crate::support::{Run, Server};
 fn verbose_announces_the_delay_of_splay() {
     let server = Server::start();
     let mut run = sh(&server, &["-v", "--splay", "2h", "--schedule", "@daily"], "true").spawn();
-    run.wait_for_stderr("first, because --splay adds a random delay of up to 2h");
+    run.wait_for_stderr("(--splay adds a random delay of up to 2h)");
     run.signal(SIGTERM);
     run.finish().stderr_contains("sleeping ").expect_signal(SIGTERM);
 }

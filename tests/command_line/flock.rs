@@ -51,7 +51,7 @@ fn the_corrected_line_repeats_no_password_and_takes_no_command_for_a_file() {
         ("/bin/echo true", "--key NAME -- COMMAND"),
         ("sh -c true", "--key NAME -- COMMAND"),
         ("-n 9", "a file descriptor cannot hold a lock"),
-        ("-o /run/x true", "leave it out"),
+        ("-o /run/x true", "omit it"),
     ] {
         Run::on(&server, line.split(' ')).finish().stderr_contains(hint).expect_status(64);
     }

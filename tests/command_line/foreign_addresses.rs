@@ -32,7 +32,7 @@ fn a_list_or_a_sentinel_url_is_answered_with_the_corrected_options() {
         ("sentinel://:S3cret@127.0.0.1:1;sentinel://:S3cret@127.0.0.1:2", "--sentinel MASTER"),
         ("redis+sentinel://127.0.0.1:1/mymaster?password=a@S3cret", "--sentinel MASTER"),
         // These commas are part of a password.
-        ("redis://S3cret:1,S3cret,x@127.0.0.1:port", "as in redis://:PASSWORD@host"),
+        ("redis://S3cret:1,S3cret,x@127.0.0.1:port", "for example: redis://:PASSWORD@host"),
     ] {
         let outcome =
             Run::without_url(["--url", url, "-n", "--key", "job", "echo", "ran"]).finish();
@@ -125,7 +125,7 @@ fn a_client_certificate_of_version_1_is_named_as_the_cause() {
     let options = ["--url", &url, "--cacert", &authority, "--cert", &cert, "--cert-key", &key];
     let outcome = sh(&server, &options, "echo ran").finish();
     outcome
-        .stderr_contains("client certificate has X.509 version 1")
+        .stderr_contains("client certificate is X.509 version 1")
         .stderr_contains("-extfile")
         .expect_status(78);
 }
@@ -137,7 +137,7 @@ fn a_sentinel_in_the_place_of_a_master_is_named_and_so_is_the_reverse() {
     let sentinel = urls.split(' ').next().expect("a Sentinel");
     let (with_database, master) = (format!("{sentinel}/3"), group.servers[0].tcp_url());
     for (options, hint) in [
-        (&["--url", sentinel][..], "is a Sentinel, add --sentinel MASTER"),
+        (&["--url", sentinel][..], "is a Sentinel: add --sentinel MASTER"),
         (&["--url", &with_database], "is a Sentinel, add --sentinel MASTER"),
         (&["--url", &with_database, "--sentinel", MASTER], "write --sentinel redis://MASTER/3"),
         (&["--url", &master, "--sentinel", MASTER], "this server is not a Sentinel"),

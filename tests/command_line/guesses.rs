@@ -88,5 +88,5 @@ fn a_pem_file_in_base64_is_not_shown_if_it_is_given_as_a_name() {
     let outcome =
         sh(&server, &["--url", url, "--cacert", "LS0tLS1CRUdJTiBS3cret"], "true").finish();
     outcome.check(!outcome.stderr_text().contains("S3cret"), "no content");
-    outcome.stderr_contains("the content of a PEM file").expect_status(78);
+    outcome.stderr_contains("the contents of a PEM file").expect_status(78);
 }

@@ -141,7 +141,7 @@ fn a_run_that_waits_inside_a_lock_says_so() {
         Run::on(&server, ["-k", outer, "-c", &script]).in_dir(server.dir()).spawn()
     };
     for run in &mut [start("a", "b"), start("b", "a")] {
-        run.wait_for_stderr("inside another lock");
+        run.wait_for_stderr("while holding another lock");
     }
 }
 

@@ -82,10 +82,10 @@ fn the_long_help_has_all_options_in_groups_and_all_subcommands() {
         assert!(text.contains(&format!(" --{long}")), "{long}:\n{text}");
     }
     let at = |part: &str| text.find(part).unwrap_or_else(|| panic!("{part}:\n{text}"));
-    let groups = ["Options", "The lock", "Waiting", "The command", "Scheduled jobs", "Redis"];
+    let groups = ["Options", "Waiting", "Redis", "The lock", "The command", "Scheduled jobs"];
     assert!(groups.map(|group| at(&format!("\n{group}:\n"))).is_sorted(), "{text}");
     for subcommand in subcommands() {
-        assert!(at(&format!("\n  {subcommand}  ")) > at("\nRedis:\n"), "{text}");
+        assert!(at(&format!("\n  {subcommand}  ")) > at("\nScheduled jobs:\n"), "{text}");
     }
 }
 

@@ -203,7 +203,7 @@ fn the_option_is_refused_where_it_cannot_work() {
         .expect_status(78);
     if container::possible() {
         let as_init = container::init(&server, &ACQUIRE.split(' ').collect::<Vec<_>>()).finish();
-        as_init.stderr_contains("first process of a container").expect_status(78);
+        as_init.stderr_contains("PID 1 of a container").expect_status(78);
     }
     assert!(!server.redis.exists(KEY));
 }

@@ -30,7 +30,7 @@ fn a_busy_lock_prints_one_line_unless_quiet_or_the_conflict_status_is_0() {
     let holder = holding(&server, &[]);
     let outcome = sh(&server, &["-n"], "echo ran").finish();
     outcome.check(outcome.stderr_text().lines().count() == 1, "one line");
-    let holder_text = format!("(pid {}, sh) for ", holder.pid());
+    let holder_text = format!("(pid {}, sh), acquired ", holder.pid());
     outcome
         .stderr_contains("redlock-run: lock 'job' is held by ")
         .stderr_contains(&holder_text)
@@ -72,7 +72,7 @@ fn with_verbose_a_wait_says_once_who_holds_the_lock() {
     let server = Server::start();
     let holder = holding(&server, &["--note", "https://ci.example.com/job/4711"]);
     let mut waiter = sh(&server, &["-v"], "echo ran").spawn();
-    let holder_text = format!("(pid {}, sh) for ", holder.pid());
+    let holder_text = format!("(pid {}, sh), acquired ", holder.pid());
     waiter.wait_for_stderr("(https://ci.example.com/job/4711)");
     waiter.wait_for_stderr(&holder_text);
     // Watch for two seconds: the next line is due after 10 s, not after each attempt.

@@ -96,7 +96,7 @@ fn only_the_default_user_needs_no_password() {
             source.run(&dir, &url(login), &JOB).finish().stdout("ran\n").expect_status(0);
         }
         let outcome = source.run(&dir, &url("jobs:"), &JOB).finish();
-        outcome.stderr_contains("a Redis user is given but no password").expect_status(78);
+        outcome.stderr_contains("a Redis user was given without a password").expect_status(78);
     }
     let text = format!("REDLOCK_RUN_URL={}\nREDLOCK_RUN_USER=default\n", server.url());
     let by_option = Run::on(&server, ["--user", "default"].iter().chain(&JOB));

@@ -80,7 +80,7 @@ impl Host {
     #[track_caller]
     fn assert_refused(&self, outcome: Outcome, message: &str, code: i32) {
         outcome.check(!outcome.stderr_text().contains("touch"), "no word of the command");
-        outcome.stderr_contains("nothing is run").stderr_contains(message).expect_status(code);
+        outcome.stderr_contains("nothing was run").stderr_contains(message).expect_status(code);
         assert!(!self.dir.path().join("ran").exists(), "{message}");
         assert_eq!(self.server.redis.query::<usize>(&["DBSIZE"]), 0, "{message}");
     }
@@ -211,13 +211,17 @@ fn each_refusal_runs_nothing() {
     for (jobs, message, code) in [
         (job("--key a.bc true"), "no scheduled job with the key 'a.b'", 78),
         (job("--key a-b true"), "/etc/crontab or /etc/cron.d", 78),
-        (job("--key c -- redlock-run --key a.b true"), "only as that user", 78),
+        (job("--key c -- redlock-run --key a.b true"), "run this as that user", 78),
         ("@yearly redlock-run --key a.b touch ran".into(), "without --schedule", 78),
         (format!("{0}\n{0}", job("--key a.b true")), ", line 7 of the crontab", 78),
-        (job("--key a.b date +%F"), "a % without a backslash", 78),
-        (job("--key a.b true").replace("-run", "-'run'"), "cannot be added to line 6", 78),
+        (job("--key a.b date +%F"), "an unescaped %", 78),
+        (job("--key a.b true").replace("-run", "-'run'"), "cannot add --rerun to line 6", 78),
         (format!("SHELL=/no/sh\n{}", job("--key a.b true")), "correct SHELL=", 127),
-        (format!("{}{}", job("--key a.b true"), "\n".repeat(100_000)), "100,000 lines at most", 78),
+        (
+            format!("{}{}", job("--key a.b true"), "\n".repeat(100_000)),
+            "more than 100,000 lines",
+            78,
+        ),
     ] {
         host.install(&jobs);
         host.assert_refused(host.rerun("a.b").finish(), message, code);
@@ -297,7 +301,7 @@ fn a_file_that_cron_ignores_neither_runs_nor_hides_the_real_line() {
     let host = Host::with_jobs("");
     let job = format!("@yearly root {RUN} --key a touch ran");
     let code = "chown daemon cron.d/copy; redlock-run rerun a";
-    let message = "/etc/cron.d/copy was not read: cron ignores it, because it does not belong";
+    let message = "/etc/cron.d/copy was not read: cron ignores it because it is not owned by root";
     host.assert_refused(host.with_cron_d(&[("copy", &job)], code), message, 78);
     let outcome = host.with_cron_d(&[("copy", &job), ("shop", &job)], code);
     outcome.stderr("redlock-run: running line 6 of /etc/cron.d/shop\n").expect_status(0);
@@ -306,7 +310,7 @@ fn a_file_that_cron_ignores_neither_runs_nor_hides_the_real_line() {
 #[test]
 fn the_hidden_option_needs_a_schedule_and_is_not_offered() {
     let outcome = Run::without_url(["--rerun", "--key", "a", "true"]).finish();
-    outcome.stderr_contains("--rerun without --once-per or --schedule").expect_status(78);
+    outcome.stderr_contains("--rerun requires --once-per or --schedule").expect_status(78);
     for words in [&["--help"][..], &["man"], &["complete", "--re"], &["--reru", "-k", "a", "b"]] {
         let outcome = Run::without_url(words).finish();
         let text = (outcome.stdout_text() + &outcome.stderr_text()).replace('\\', "");

@@ -84,8 +84,8 @@ fn a_refused_expression_names_its_own_cure() {
         ("0 0 3 * * *", "without seconds"),
         ("0 18 ? * 2-6 *", "count Sunday as 1: their 2-6 is mon-fri"),
         ("0 0 18 ? * 2-6", "count Sunday as 1: their 2-6 is mon-fri"),
-        ("0 3 * * mondays", "the day of the week cannot be read"),
-        ("0 3 * * 1, 3", "must not contain one\nredlock-run:   hint: write '0 3 * * 1,3'"),
+        ("0 3 * * mondays", "the day of the week is invalid or out of range"),
+        ("0 3 * * 1, 3", "must not contain spaces\nredlock-run:   hint: write '0 3 * * 1,3'"),
         ("CRON_TZ=Europe/Berlin 0 3 * * 1, 3", "write '0 3 * * 1,3' for the five fields"),
         ("*/ 5 9 - 17 * * *", "write '*/5 9-17 * * *'"),
         ("“0 3 * * *”", "'“' (U+201C)"),
@@ -93,7 +93,7 @@ fn a_refused_expression_names_its_own_cure() {
         ("0 3 * * 1–5", "'–' (U+2013)"),
         ("CRON_TZ = UTC 0 3 * * *", "without spaces"),
         ("cron_tz=UTC 0 3 * * *", "in capitals"),
-        ("5 25-5 * * *", "the hour cannot be read"),
+        ("5 25-5 * * *", "the hour is invalid or out of range"),
     ] {
         sh(&server, &["--schedule", expression], "echo ran")
             .finish()

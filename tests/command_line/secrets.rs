@@ -24,12 +24,12 @@ fn no_message_repeats_an_argument_of_the_command() {
         ("-n /var/lock/db.lock PW=S3cret dump", "-- COMMAND …\n", 64),
         ("./not-installed S3cret", "-- COMMAND …\n", 64),
         ("not-installed -- S3cret", "-- COMMAND …\n", 64),
-        ("-c 'dump -pS3cret' /var/lock/db.lock true", "no key is given", 64),
+        ("-c 'dump -pS3cret' /var/lock/db.lock true", "missing --key", 64),
         ("'dump -pS3cret' --key db", "'dump …' was read as the command", 64),
         ("PW=S3cret dump --key db", "'PW=…' was read as the command", 64),
         ("--key db -- 'dump -pS3cret db'", "'dump …': command not found", 127),
-        ("--key db --schedule '0 3 * * * dump -pS3cret' true", "five fields, not 7", 64),
-        ("--key db --schedule '@daily dump -pS3cret' true", "five fields, not 3", 64),
+        ("--key db --schedule '0 3 * * * dump -pS3cret' true", "five fields, got 7", 64),
+        ("--key db --schedule '@daily dump -pS3cret' true", "five fields, got 3", 64),
         ("--key db --schedule '@daily dump -u root -pS3cret' true", "--schedule: ", 64),
         ("--key db --schedule '@every 1h dump -pS3cret' true", "--schedule: ", 64),
     ] {
@@ -43,14 +43,14 @@ fn a_url_in_the_place_of_a_command_or_a_value_is_shown_without_its_password() {
     // A long password must not escape by pushing the `@` past the end of a shortened message.
     for password in [SECRET.to_owned(), format!("{SECRET}/#{}", "x".repeat(300))] {
         for (line, shown, status) in [
-            ("URL -k a true", "put --url before", 64),
-            ("URL status", "put --url before", 64),
-            ("-k a URL true", "put --url before", 127),
+            ("URL -k a true", "pass its address with --url", 64),
+            ("URL status", "pass its address with --url", 64),
+            ("-k a URL true", "pass its address with --url", 127),
             ("stop job URL", "'redis://u:…@127.0.0.1:1'", 64),
             ("-k a --ttl URL true", "'redis://u:…@127.0.0.1:1'", 64),
             ("-k a --password-file URL true", "the name is not shown", 78),
-            ("stop URL", "put --url before", 1),
-            ("forget URL", "put --url before", 1),
+            ("stop URL", "pass its address with --url", 1),
+            ("forget URL", "pass its address with --url", 1),
         ] {
             let line = line.replace("URL", &format!("'redis://u:{password}@127.0.0.1:1'"));
             run(&server, &line).stderr_contains(shown).expect_status(status);
@@ -62,14 +62,16 @@ fn a_url_in_the_place_of_a_command_or_a_value_is_shown_without_its_password() {
 fn a_private_key_in_the_place_of_its_file_name_is_not_shown() {
     let server = Server::start();
     let line = "--url rediss://127.0.0.1:1 --cert client.crt --cert-key='-----BEGIN PRIVATE KEY-----\nS3cret' -k a true";
-    run(&server, line).stderr_contains("the content of a PEM file").expect_status(78);
+    run(&server, line).stderr_contains("the contents of a PEM file").expect_status(78);
 }
 
 #[test]
 fn a_lock_that_is_named_like_a_url_works_and_messages_hide_its_password() {
     let server = Server::start();
     let name = "redis://u:S3cret@127.0.0.1:1";
-    run(&server, &format!("check {name}")).stderr_contains("put --url before").expect_status(64);
+    run(&server, &format!("check {name}"))
+        .stderr_contains("pass its address with --url")
+        .expect_status(64);
     run(&server, &format!("-k {name} true")).stderr("").expect_status(0);
     run(&server, &format!("acquire --ttl 1m {name}")).stderr("").expect_status(0);
     run(&server, &format!("-k {name} -w 10ms true"))
@@ -92,12 +94,12 @@ fn status_repeats_a_url_with_a_password_only_if_a_lock_has_that_name() {
     let name = "redis://u:S3cret@127.0.0.1:1";
     for options in ["", "--json", "--metrics", "--max-age 1h", "job"] {
         run(&server, &format!("status {options} {name}"))
-            .stderr_contains("put --url before")
+            .stderr_contains("pass its address with --url")
             .expect_status(64);
     }
     let harmless =
         run(&server, "status redis://127.0.0.1:1").stdout("redis://127.0.0.1:1\tfree\t-\n");
-    harmless.stderr_contains("put --url before").expect_status(1);
+    harmless.stderr_contains("pass its address with --url").expect_status(1);
     run(&server, &format!("-k {name} true")).stderr("").expect_status(0);
     Run::on(&server, ["status", name])
         .finish()
@@ -136,7 +138,7 @@ fn pause_and_acquire_refuse_a_url_with_a_password_as_a_new_name() {
     let server = Server::start();
     for subcommand in ["pause", "acquire -n --ttl 1m", "pause --url /no/such/socket --wait 1s"] {
         let outcome = run(&server, &format!("{subcommand} redis://u:S3cret@127.0.0.1:1 job"));
-        outcome.stderr_contains("put --url before").expect_status(64);
+        outcome.stderr_contains("pass its address with --url").expect_status(64);
         assert_eq!(server.redis.query::<u64>(&["DBSIZE"]), 0);
     }
 }
@@ -149,7 +151,8 @@ fn pause_warns_of_a_url_without_a_password_only_on_a_terminal_and_before_it_wait
     let in_a_script = run(&server, &format!("pause --wait 0 {name}"));
     in_a_script.check(!in_a_script.stderr_text().contains("--url"), "no warning");
     in_a_script.expect_status(75);
-    Pty::spawn(Run::on(&server, ["pause", name]).into_command()).read_until("put --url before");
+    Pty::spawn(Run::on(&server, ["pause", name]).into_command())
+        .read_until("pass its address with --url");
 }
 
 #[test]

@@ -218,7 +218,7 @@ fn one_lock_is_told_in_full() {
     let expected = "\
 nightly: idle
       Next: tomorrow 03:00
-   Last ok: none is known
+   Last ok: none recorded
 
 RESULT  ENDED        TOOK  HOLDER
 exit 3  today 03:00  41s   root@web2
@@ -228,8 +228,8 @@ exit 3  today 03:00  41s   root@web2
         (
             "deploy",
             &[
-                "deploy: running 5m on ci-7, 2 wait\n",
-                "Holder: root@ci-7 (pid 4211, job), today 11:55\n",
+                "deploy: running 5m on ci-7, 2 waiting\n",
+                "Holder: root@ci-7 (pid 4211, job), since today 11:55\n",
             ][..],
         ),
         (
@@ -241,7 +241,7 @@ exit 3  today 03:00  41s   root@web2
             ],
         ),
         ("deploy", &["Waiting: root@ci-1 (pid 4211, job), for 3m\n   Waiting: root@ci-2 "]),
-        ("import", &["import: stopping on web3\n", "the job was asked to terminate"]),
+        ("import", &["import: stopping on web3\n", "Stop: requested"]),
         (
             "report",
             &["report: overdue\n", "Next: was due today 09:00\n", "no end  began today 09:00"],
@@ -289,7 +289,7 @@ fn a_name_that_redis_does_not_know_is_unknown_not_free() {
     assert!(shown.starts_with("nighty: unknown") && shown.trim_end().ends_with("\n1"), "{shown}");
     let shown = bash.run("redlock-run status nighty staging");
     assert!(
-        shown.contains("nighty   unknown") && shown.contains("staging  no run known"),
+        shown.contains("nighty   unknown") && shown.contains("staging  no recorded runs"),
         "{shown}"
     );
 }
@@ -346,19 +346,19 @@ fn an_overdue_job_that_no_host_has_started_points_to_cron() {
     let shown =
         || Pty::spawn(Run::on(&server, ["status", "nightly"]).into_command()).read_until("Last ok");
     run(&["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "true"]);
-    assert!(!shown().contains("no host"), "{}", shown());
+    assert!(!shown().contains("no record of any host"), "{}", shown());
     crate::support::past::pass(&server, "nightly", 3 * 24 * 60);
-    let hint = "no host has asked Redis for this tick; look at cron's mail or the journal";
+    let hint = "no record of any host attempting this tick; check cron's mail or the journal";
     assert!(shown().contains(hint), "{}", shown());
     // A paused job is overdue for another reason, and so is one that a host has tried to start.
     run(&["pause", "nightly"]);
-    assert!(shown().contains("was due") && !shown().contains("no host"), "{}", shown());
+    assert!(shown().contains("was due") && !shown().contains("no record of any host"), "{}", shown());
     run(&["resume", "nightly"]);
     let missing =
         Run::on(&server, ["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "./missing"])
             .finish();
     missing.any_output().expect_status(127);
-    assert!(shown().contains("was due") && !shown().contains("no host"), "{}", shown());
+    assert!(shown().contains("was due") && !shown().contains("no record of any host"), "{}", shown());
 }
 
 #[test]
@@ -367,5 +367,5 @@ fn a_daemon_that_is_down_points_to_the_journal() {
     Run::on(&server, ["--standby", "-k", "beat", "true"]).finish().any_output().expect_status(0);
     crate::support::past::pass(&server, "beat", 5);
     Pty::spawn(Run::on(&server, ["status", "beat"]).into_command())
-        .read_until("no host runs the daemon");
+        .read_until("no host is running the daemon");
 }

@@ -2,7 +2,7 @@
 
 use crate::support::{Outcome, Run, Server};
 
-const WARNING: &str = "is read as the name of a lock";
+const WARNING: &str = "as a lock name";
 
 fn run(server: &Server, line: &str) -> Outcome {
     Run::on(server, line.split(' ')).finish()

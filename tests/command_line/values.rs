@@ -29,12 +29,12 @@ fn assert_runs(run: Run) {
 fn a_key_with_an_invisible_character_exits_64_and_names_it() {
     let server = Server::start();
     for (key, message) in [
-        ("deploy\r", "ends with a carriage return, as from a file with Windows line ends"),
+        ("deploy\r", "ends with a carriage return (Windows line ending)"),
         ("deploy ", "ends with a space"),
         (" deploy", "begins with a space"),
         ("deploy\n", "ends with a line feed"),
-        ("de\tploy", "has a tab in it"),
-        ("de\u{1b}ploy", "has the control character \\x1b in it"),
+        ("de\tploy", "contains a tab"),
+        ("de\u{1b}ploy", "contains the control character \\x1b"),
         ("deploy\u{a0}", "ends with the character \\u{a0}"),
         ("\u{feff}deploy", "begins with a byte order mark"),
         ("\"deploy\"", "is enclosed in quotes"),

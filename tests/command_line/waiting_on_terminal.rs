@@ -25,11 +25,11 @@ fn each_holder_is_named_once_in_full_and_only_the_short_rest_is_redrawn() {
         let mut terminal = on_terminal(&server.url(), &format!("exec redlock-run {line}"));
         let redrawn = "\r\x1b[?7lredlock-run: 2nd in the wait queue, waited ";
         let shown = terminal.read_until(redrawn) + &terminal.read_until(redrawn);
-        assert!(shown.contains(&format!("(pid {}, sh) for ", first.pid())), "{shown:?}");
+        assert!(shown.contains(&format!("(pid {}, sh), acquired ", first.pid())), "{shown:?}");
         assert_eq!(shown.matches(&format!(" ({NOTE})\r\n")).count(), 1, "{shown:?}");
         first.signal(SIGTERM);
         next.job();
-        terminal.read_until(&format!("(pid {}, sh) for ", next.pid()));
+        terminal.read_until(&format!("(pid {}, sh), acquired ", next.pid()));
         terminal.read_until(" (next)\r\n\r\x1b[?7lredlock-run: 1st in the wait queue, waited ");
     }
 }

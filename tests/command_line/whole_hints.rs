@@ -36,7 +36,7 @@ fn a_database_number_in_a_cluster() {
         } else {
             assert_hint(
                 outcome,
-                "use database 0 instead of 1, because this cluster has no other",
+                "use database 0 instead of 1: this cluster supports no other database",
                 77,
             );
         }
@@ -62,13 +62,13 @@ fn a_crontab_line_with_a_percent_sign_that_is_pasted_into_a_terminal() {
         Run::on(&server, line).env("TZ", zone_at_three()).finish()
     };
     let (from_cron, pasted) = (": /backups/$(date +%F)", r": /backups/$(date +\%F)");
-    let hint = r"the commands differ only in the backslash of \%, which cron removes; keep it in the crontab, but write a plain % in a terminal";
+    let hint = r"the commands differ only in \% versus %: cron strips the backslash, so keep \% in the crontab but type a plain % in a terminal";
     for (key, first, second) in [("a", from_cron, pasted), ("b", pasted, from_cron)] {
         run(key, first).any_output().expect_status(0);
         assert_hint(run(key, second), hint, 78);
     }
     let another_line = run("a", r": /backups/$(date +\%H)");
-    another_line.stderr_contains("hint: give each crontab line a key of its own").expect_status(78);
+    another_line.stderr_contains("hint: give each crontab line its own key").expect_status(78);
 }
 
 #[test]
@@ -78,11 +78,11 @@ fn persistence_on_a_server_without_a_config_file() {
     let lines = text.lines().skip_while(|line| !line.starts_with("warn  persistence")).skip(1);
     let hints: Vec<_> = lines.map_while(|line| line.trim_start().strip_prefix("hint: ")).collect();
     let expected = [
-        "do not begin with redis.conf or the server's command line, because Redis would then restart with no data or with old data",
-        "run CONFIG SET appendonly yes",
+        "do not enable AOF in redis.conf or on the server's command line first: Redis would restart with no data, or with stale data",
+        "enable it on the running server: CONFIG SET appendonly yes",
         "wait until INFO persistence shows aof_enabled:1 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok",
-        "then CONFIG REWRITE",
-        r#"if Redis refuses CONFIG or REWRITE, as in a container, see "Change a setting" in docs/redis/setup.md"#,
+        "then run CONFIG REWRITE",
+        r#"if CONFIG or CONFIG REWRITE is refused (e.g. in a container), see "Change a setting" in docs/redis/setup.md"#,
     ];
     assert_eq!(hints, expected);
     assert!(include_str!("../../docs/redis/setup.md").contains("\n## Change a setting\n"));
@@ -93,6 +93,6 @@ fn persistence_on_a_server_without_a_config_file() {
 fn check_promises_no_second_that_appendfsync_does_not_keep() {
     let server = Server::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
     let fact =
-        "locks survive a restart, except for the writes that appendfsync has not yet saved\n";
+        "locks survive a restart, except for writes not yet synced to disk (see appendfsync)\n";
     Run::on(&server, ["check"]).finish().stdout_contains(fact).expect_status(0);
 }

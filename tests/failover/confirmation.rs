@@ -44,8 +44,8 @@ fn what_only_a_master_without_its_replica_has_done_is_no_success_even_when_it_is
         (&["forget", "finished"], "records may remain"),
         (&["release", "--token", &token, "acquired"], "lock 'acquired' may stay until"),
         (&["release", "--force", "forced"], "lock 'forced' may remain"),
-        (&["stop", "--wait", "8s", "untraced"], "has not confirmed"),
-        (&["stop", "--wait", "8s", "read"], "has not confirmed"),
+        (&["stop", "--wait", "8s", "untraced"], "did not confirm"),
+        (&["stop", "--wait", "8s", "read"], "did not confirm"),
     ];
     let runs = cases.map(|(args, _)| at(&group, args).spawn());
     let mut again = Vec::new();
@@ -140,5 +140,5 @@ fn a_further_slot_is_used_only_if_the_replica_of_the_first_confirms_that_there_i
     let in_second_slot = || run(&["-n", "--slots", "2", "-k", &key, "true"]);
     in_second_slot().expect_status(0);
     cluster.servers[3].pause();
-    in_second_slot().stderr_contains("has not confirmed").expect_status(69);
+    in_second_slot().stderr_contains("did not confirm").expect_status(69);
 }

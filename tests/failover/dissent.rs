@@ -8,7 +8,7 @@ use crate::support::wait::SOON;
 use crate::support::{Outcome, Server, stalls, wait_until};
 
 fn dissent(sentinel: &Sentinel, master: &Server) -> String {
-    format!("Sentinel {} names 127.0.0.1:{} as the master", sentinel.address(), master.port())
+    format!("Sentinel {} reports 127.0.0.1:{} as the master", sentinel.address(), master.port())
 }
 
 /// Makes a call that needs the answer of the dissenter, which only a stall may hide.
@@ -36,7 +36,7 @@ fn a_lone_sentinel_with_another_master_is_outvoted_and_check_names_it() {
     job.assert_survives(&watched.servers[0]);
     assert_eq!(lone.redis.calls("eval"), 0);
 
-    let opinion = format!("{} names 127.0.0.1:{}", watched.sentinels[2].address(), lone.port());
+    let opinion = format!("{} reports 127.0.0.1:{}", watched.sentinels[2].address(), lone.port());
     at(&watched.urls_of(1..3), &["-n", "-k", KEY, "true"])
         .finish()
         .stderr_contains(&opinion)

@@ -35,7 +35,7 @@ fn without_side_keys(cluster: &Cluster, args: &[&str], key: &str) -> Run {
 #[track_caller]
 fn assert_needs_the_replica(cluster: &Cluster, run: Run) {
     cluster.servers[3].pause();
-    run.finish().stderr_contains("has not confirmed").expect_status(69);
+    run.finish().stderr_contains("did not confirm").expect_status(69);
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn a_lock_is_not_granted_twice_if_the_master_dies_while_its_only_replica_loads()
     cluster.servers[master].kill();
     cluster.servers[3].redis.send(&["CONFIG", "SET", "key-load-delay", "0"]);
     acquire("40s").any_output().expect_status(0);
-    first.stderr_contains("has not confirmed").expect_status(69);
+    first.stderr_contains("did not confirm").expect_status(69);
 }
 
 #[test]

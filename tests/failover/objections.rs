@@ -50,7 +50,7 @@ fn a_lock_with_a_hash_tag_needs_its_confirmation_while_another_replica_is_exempt
     let watched = with_replica_of_priority_0(3);
     watched.cut_off_replicas();
     let outcome = at(&watched.urls(), &["-n", "-k", OTHER_KEY, "echo", "ran"]).finish();
-    outcome.stderr_contains("has not confirmed the lock").expect_status(69);
+    outcome.stderr_contains("did not confirm the lock").expect_status(69);
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn a_master_cut_off_from_its_replicas_neither_grants_nor_renews_locks() {
         holder.finish().any_output().expect_status(79);
         assert!(job.is_dead());
         let outcome = run(&watched, &["-n"], "echo ran").finish();
-        outcome.stderr_contains("has not confirmed the lock").expect_status(69);
+        outcome.stderr_contains("did not confirm the lock").expect_status(69);
         watched.fail_over();
         run(&watched, &["-w", "20s"], "echo ran").finish().any_output().expect_status(0);
     }
@@ -123,8 +123,8 @@ fn the_error_for_an_unknown_master_lists_the_known_ones() {
     let args = ["--key", KEY, "--sentinel", "yourmaster", "true"];
     let outcome = Run::without_url(args).env("REDLOCK_RUN_URL", watched.urls()).finish();
     outcome
-        .stderr_contains("the Sentinels know no master 'yourmaster'")
-        .stderr_contains("hint: they know: mymaster")
+        .stderr_contains("the Sentinels do not know a master named 'yourmaster'")
+        .stderr_contains("hint: known masters: mymaster")
         .expect_status(78);
 }
 

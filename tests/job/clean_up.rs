@@ -108,9 +108,9 @@ fn the_run_names_the_program_that_it_kills_and_the_cure() {
     run.signal(SIGTERM);
     let message = format!(
         "redlock-run: sent SIGKILL to 'tail' (pid {program}), which was still running 300ms after \
-         the job of lock 'job' (pid {shell}) had ended; \
+         the job for lock 'job' (pid {shell}) exited; \
          to give it more time, raise --kill-after and --ttl, \
-         or use exec if it is the last command\n"
+         or start it with exec if it is the script's last command\n"
     );
     run.finish().stdout(format!("{shell}\n")).stderr(message).expect_signal(SIGTERM);
 }

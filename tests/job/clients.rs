@@ -6,7 +6,7 @@ use nix::sys::signal::Signal::SIGTERM;
 use crate::support::jobs::{KEY, write_executable};
 use crate::support::{JobDir, Run, Server};
 
-const WARNING: &str = "is only a client, so its work may go on without the lock\n";
+const WARNING: &str = "is only a client, so the work it starts may continue without the lock\n";
 
 /// A run of the script `name`, which prints its pid and executes `then`.
 fn run_of(server: &Server, dir: &JobDir, options: &[&str], name: &str, then: &str) -> Run {

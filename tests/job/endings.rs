@@ -315,7 +315,7 @@ fn unkillable_leftovers_are_reported_and_the_lock_is_not_released() {
     let Some(freezer) = freeze(&leftover) else { return };
     run.signal(SIGTERM);
     run.wait_for_stderr(&format!(
-        "'tail' (pid {}) is still running after SIGKILL; lock 'job' is kept until",
+        "'tail' (pid {}) is still running after SIGKILL; lock 'job' stays held until",
         leftover.pid
     ));
     // Longer than one lease, to prove that the lock is renewed.

@@ -116,7 +116,7 @@ fn with_the_proc_of_another_namespace_the_job_gets_term_and_ends_under_the_lock(
 fn the_processes_of_another_namespace_do_not_count_as_the_job() {
     let Some(scene) = Scene::new("unshare -pf") else { return };
     let run = scene.run("redlock-run --key job --time-limit 100ms --kill-after 1h sleep 600");
-    run.finish().stderr_contains("has reached its time limit").expect_status(124);
+    run.finish().stderr_contains("reached its time limit").expect_status(124);
 }
 
 #[test]

@@ -239,8 +239,9 @@ fn the_run_exits_71_if_it_cannot_become_a_subreaper() {
     assert!(!server.redis.exists(KEY));
     let check =
         Run::of(&python, ["-c", code, "redlock-run", "check"]).env("REDLOCK_RUN_URL", server.url());
-    let outcome =
-        check.finish().stdout_contains("FAIL  host         no run can start here: cannot become");
+    let outcome = check
+        .finish()
+        .stdout_contains("FAIL  host         jobs cannot start on this host: cannot become");
     outcome.stdout_contains(hint).expect_status(71);
     let cure = ["-c", code, "redlock-run", "acquire", "--ttl", "1m", KEY];
     Run::of(&python, cure)

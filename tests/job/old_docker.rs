@@ -27,5 +27,5 @@ fn the_lock_is_renewed_and_the_jobs_seccomp_state_is_unchanged() {
 fn without_a_guard_the_command_is_not_started() {
     let server = Server::start();
     let outcome = sh(&server, &["--no-guard"], "echo ran").in_old_docker().finish();
-    outcome.stderr_contains("hint: leave --no-guard out").expect_status(71);
+    outcome.stderr_contains("hint: remove --no-guard").expect_status(71);
 }

@@ -12,7 +12,7 @@ use crate::support::pty::Pty;
 use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Run, Server, wait_until};
 
-const REACHED: &str = "has reached its time limit";
+const REACHED: &str = "reached its time limit";
 
 /// A leader that ends at TERM, and three sleeps that ignore it: a child, a daemon, and a daemon
 /// without environment.
@@ -44,7 +44,7 @@ fn the_status_is_124_with_one_line_whatever_the_command_does() {
         let outcome = sh(&server, &["--time-limit", "300ms", "-q"], script).finish();
         outcome.check(outcome.stderr_text().lines().count() == 1, "one line");
         outcome.check(outcome.took >= Duration::from_millis(300), "the whole limit");
-        outcome.stderr_contains("has reached its time limit of 300ms").expect_status(124);
+        outcome.stderr_contains("reached its time limit of 300ms").expect_status(124);
         let record = last_record(&server);
         assert!(
             record.contains(r#""status":124,"#) && record.contains(r#""cause":"time-limit""#),

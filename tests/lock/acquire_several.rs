@@ -190,7 +190,7 @@ fn acquiring_only_the_first_of_several_slots_prints_a_warning() {
     run(&server, &["--slots", "4", "--key", "import", "true"]).expect_status(0);
     run(&server, &["acquire", "--ttl", "1h", "import"])
         .any_output()
-        .stderr_contains("has 4 slots, and only the first was taken")
+        .stderr_contains("has 4 slots, but only the first was taken")
         .stderr_contains("acquire --ttl TIME --wait TIME 'import*'")
         .expect_status(0);
 }

@@ -145,7 +145,7 @@ fn a_proxy_that_hangs_up_on_scan_gets_the_advice_to_name_the_locks() {
     let proxy = Proxy::on_socket(&server);
     // Redis takes this for a web browser, and hangs up without a word.
     proxy.replace("SCAN", &["POST"]);
-    at(proxy.url(), &["status"]).stderr_contains("hint: name the locks in full").expect_status(77);
+    at(proxy.url(), &["status"]).stderr_contains("hint: use exact lock names").expect_status(77);
     at(proxy.url(), &["acquire", "-n", "--ttl", "1m", "job-1", "job-2"])
         .any_output()
         .expect_status(0);

@@ -90,6 +90,6 @@ fn a_terminal_is_told_which_jobs_are_forgotten_and_that_they_can_run_again() {
     }
     let mut terminal = Pty::spawn(Run::on(&server, ["forget", "a*"]).into_command());
     terminal.read_until("forgot 2 jobs: 'a1', 'a2'");
-    terminal.read_until("hint: this deletes only records");
+    terminal.read_until("hint: this only deletes records");
     assert_eq!(terminal.wait().code(), Some(0));
 }

@@ -55,7 +55,7 @@ fn a_pause_that_gives_up_during_a_long_stall_leaves_nothing_behind() {
     server.pause();
     pause.keeps_running(Duration::from_secs(4));
     pause.signal(SIGTERM);
-    pause.finish().stderr_contains("this pause was cancelled").expect_status(75);
+    pause.finish().stderr_contains("pause cancelled").expect_status(75);
     server.resume();
     wait_until("the server has read all connections", SOON, || {
         server.redis.query::<String>(&["CLIENT", "LIST"]).lines().all(|it| it.contains(".sock"))

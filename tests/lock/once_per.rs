@@ -119,7 +119,7 @@ echo "$TICK" >>completed
 fn assert_quiet(outcome: &Outcome) {
     // A run that has won only two of three nodes cannot renew when one of them is killed, and must
     // say so.
-    if outcome.stderr_text().contains("too few servers answer")
+    if outcome.stderr_text().contains("too few servers responded")
         && outcome.stderr_text().contains("refused")
     {
         return outcome.check(matches!(outcome.code(), Some(0 | 79)), "0 (done) or 79 (lock lost)");
@@ -159,7 +159,7 @@ fn splay_can_be_interrupted_and_needs_a_long_enough_period() {
     run.signal(SIGTERM);
     run.finish().expect_signal(SIGTERM);
     assert_eq!(server.redis.calls("eval"), 0);
-    splay(&["--splay", "1m"]).finish().stderr_contains("without --once-per").expect_status(78);
+    splay(&["--splay", "1m"]).finish().stderr_contains("requires --once-per").expect_status(78);
     let long = splay(&["--once-per", "1h", "--splay", "16m"]).finish();
     long.stderr_contains("at most 15m (a quarter of the period)").expect_status(78);
 }
@@ -313,7 +313,7 @@ fn with_two_commands_under_one_key_one_runs_once_and_the_other_exits_78() {
         outcome
             .stderr_contains("already ran a job (")
             .stderr_contains("redlock-run -k job -- COMMAND")
-            .stderr_contains("hint: give each crontab line a key of its own")
+            .stderr_contains("hint: give each crontab line its own key")
             .expect_status(78);
     }
     assert_eq!(dir.read("ran").lines().count(), 1);
@@ -364,7 +364,7 @@ fn different_arguments_on_another_host_count_as_the_same_command() {
         .stderr_contains("the arguments differ between hosts")
         .expect_status(0);
     let other = ["--once-per", "1h", "--key", KEY, "echo", "ran"];
-    Run::on(&server, other).finish().stderr_contains("a key of its own").expect_status(78);
+    Run::on(&server, other).finish().stderr_contains("its own key").expect_status(78);
 }
 
 /// Testing the nightly command at noon must not suppress the nightly run.
@@ -429,7 +429,7 @@ fn shell_commands_that_end_in_the_same_path_are_told_apart() {
     let server = Server::start();
     let run = |script| sh(&server, &["--once-per", "1h"], script).finish();
     run("echo backup >/dev/null").expect_status(0);
-    run("echo report >/dev/null").stderr_contains("a key of its own").expect_status(78);
+    run("echo report >/dev/null").stderr_contains("its own key").expect_status(78);
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn a_run_says_when_the_node_that_would_decide_is_down() {
     holder
         .finish()
         .any_output()
-        .stderr_contains("cannot tell whether it was ours")
+        .stderr_contains("cannot confirm that it was held")
         .expect_status(0);
 }
 
@@ -85,7 +85,11 @@ fn a_lock_is_held_although_only_one_of_its_nodes_has_the_stop_flag() {
         three.servers[1].redis.get(KEY).expect("the lock").replace('}', ",\"stop\":true}");
     three.servers[1].redis.send(&["SET", KEY, &flagged, "KEEPTTL"]);
     three.run(&["status", KEY]).finish().stdout_contains("held").expect_status(0);
-    three.run(&["stop", "-w", "0", KEY]).finish().stderr_contains("still runs").expect_status(75);
+    three
+        .run(&["stop", "-w", "0", KEY])
+        .finish()
+        .stderr_contains("is still running")
+        .expect_status(75);
     three.servers[2].redis.send(&["SET", KEY, &flagged.replace(",\"stop\":true", ""), "KEEPTTL"]);
     three.run(&["release", "--force", KEY]).finish().any_output().expect_status(0);
     assert!(three.servers.iter().all(|server| !server.redis.exists(KEY)));

@@ -37,7 +37,7 @@ fn a_pause_keeps_jobs_from_starting_until_anybody_resumes_them() {
     let paused = run(&server, "pause --note migration prod-* report");
     paused
         .stderr_contains("3 jobs are paused until ")
-        .stderr_contains("no paused job runs")
+        .stderr_contains("no paused job is running")
         .expect_status(0);
     assert_lasts(&server, "report", HOUR);
     run(&server, "-n -k prod-a true")
@@ -72,7 +72,7 @@ fn it_claims_nothing_about_a_job_that_no_pattern_finds() {
     let mut untraced = sh(&server, &["--no-trace"], "echo $$; exec sleep 600").spawn();
     untraced.job();
     run(&server, "pause *")
-        .stderr_contains(", and no paused job runs; patterns do not match ")
+        .stderr_contains("; no paused job is running; patterns do not match ")
         .stderr_contains("--no-trace")
         .expect_status(0);
     run(&server, "pause --help").stdout_contains("--no-trace").expect_status(0);
@@ -103,7 +103,7 @@ fn it_waits_for_a_running_job_and_its_length_counts_from_the_end_of_that() {
     pause.keeps_running(Duration::from_millis(3500));
     run(&server, "-nq -k idle true").expect_status(75);
     gate.open();
-    pause.finish().stderr_contains("no paused job runs any more").expect_status(0);
+    pause.finish().stderr_contains("no paused job is still running").expect_status(0);
     assert!((1..=2000).contains(&server.redis.pttl("idle")) && earlier.stdout_so_far().is_empty());
     earlier.finish().stdout("ran\n").expect_status(0);
 }
@@ -150,7 +150,9 @@ fn a_note_never_gives_way_to_an_empty_one_and_the_longer_pause_keeps_its_time() 
     ] {
         for (user, options) in [first, second] {
             let outcome = run_as(user, &format!("pause {options} job"));
-            outcome.check(!outcome.stderr_text().contains("keeps its holder"), "no false claim");
+            let names_other_pause = outcome.stderr_text().contains("already paused by");
+            outcome
+                .check(names_other_pause == (user == second.0), "only an earlier pause is named");
             outcome.any_output().expect_status(0);
         }
         assert_lasts(&server, KEY, 4 * HOUR);
@@ -199,7 +201,7 @@ fn giving_up_leaves_other_pauses_in_place() {
     let _job = holding(&server, &[]);
     succeed(&server, "pause --for 1h earlier");
     run(&server, "pause --for 9h --wait 300ms earlier idle job")
-        .stderr_contains("this pause was cancelled: still waiting for job (running")
+        .stderr_contains("pause cancelled: timed out waiting for job (running")
         .stderr_contains("redlock-run stop job")
         .expect_status(75);
     let mut pause = Run::on(&server, ["pause", "earlier", "idle", "job", "later"]).spawn();
@@ -232,7 +234,7 @@ fn other_data_is_neither_paused_nor_touched() {
     server.redis.send(&["ZADD", "job:intent", "1", "theirs"]);
     server.redis.send(&["SET", "idle:fence", "7"]);
     run(&server, "pause -w 2s idle job")
-        .stderr_contains("may start again meanwhile")
+        .stderr_contains("may start again in the meantime")
         .expect_status(75);
     assert_eq!(server.redis.query::<Vec<String>>(&["ZRANGE", "job:intent", "0", "-1"]), ["theirs"]);
     assert_eq!((server.redis.pttl("job:intent"), server.redis.pttl("idle:fence")), (-1, -1));
@@ -288,7 +290,7 @@ fn the_rights_of_earlier_releases_are_enough() {
         };
         let job = holding(&server, &[]);
         let mut pause = as_user("pause").spawn();
-        pause.wait_for_stderr("may start again meanwhile");
+        pause.wait_for_stderr("may start again in the meantime");
         job.signal(SIGTERM);
         pause.finish().any_output().expect_status(0);
         as_user("resume").finish().stderr_contains("resumed job 'job'").expect_status(0);
@@ -421,9 +423,9 @@ fn a_pause_says_that_it_waits_for_a_missing_server() {
 fn assert_hint_lets_the_pause_finish(server: &Server, cause: &str) {
     let mut pause = Run::on(server, ["pause", KEY]).spawn();
     pause.wait_for_stderr(cause);
-    pause.wait_for_stderr("while this pause waits: ");
+    pause.wait_for_stderr("while the pause is waiting: ");
     let told = pause.stderr_so_far();
-    let command = told.split_once("while this pause waits: ").expect("a hint").1;
+    let command = told.split_once("while the pause is waiting: ").expect("a hint").1;
     Run::of("sh", ["-c", command])
         .env("REDLOCK_RUN_URL", server.url())
         .finish()
@@ -441,7 +443,7 @@ fn pause_says_at_once_that_a_daemon_will_not_finish_and_how_to_end_it() {
     let mut standby = sh(&server, &["--standby"], "echo started").spawn();
     standby.wait_for_stderr("standing by");
     let timed_out = Run::on(&server, ["pause", "--wait", "0", KEY]).finish();
-    timed_out.stderr_contains("terminate the daemon while that pause waits").expect_status(75);
+    timed_out.stderr_contains("stop the daemon while it is waiting").expect_status(75);
     assert_hint_lets_the_pause_finish(&server, "a daemon, which will not finish by itself");
     assert_eq!(standby.stdout_so_far(), "");
 }

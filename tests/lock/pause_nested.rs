@@ -232,7 +232,7 @@ fn resume_says_that_it_has_failed_if_the_pause_still_waits_but_not_if_that_was_k
         let outcome = redis_servers
             .run(&format!("resume {names}"))
             .finish()
-            .stderr_contains("has paused it again");
+            .stderr_contains("and paused it again");
         outcome.stderr_contains(&format!("(pid {})", pause.pid())).expect_status(75);
         wait_until("the pause has the free lock again", SOON, || {
             redis_servers.0[0].redis.exists("a")
@@ -291,7 +291,7 @@ fn a_name_without_any_record_is_paused_with_a_warning_and_never_shown_as_idle() 
     redis_servers
         .run("pause nighlty")
         .finish()
-        .stderr_contains("warning: no run of 'nighlty' is known")
+        .stderr_contains("warning: no runs recorded for 'nighlty'")
         .expect_status(0);
     redis_servers.run("-n -k nighlty true").finish().any_output().expect_status(75);
     redis_servers.run("resume nighlty nightly").finish().any_output().expect_status(0);
@@ -301,7 +301,10 @@ fn a_name_without_any_record_is_paused_with_a_warning_and_never_shown_as_idle() 
     let row = |name: &str| {
         table.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned()
     };
-    assert!(row("nightly").contains("idle") && row("nighlty").contains("no run known"), "{table}");
+    assert!(
+        row("nightly").contains("idle") && row("nighlty").contains("no recorded runs"),
+        "{table}"
+    );
 }
 
 #[test]
@@ -313,7 +316,7 @@ fn a_pause_that_gives_up_names_the_cure_for_a_wait_through_a_third_lock() {
     redis_servers
         .run("pause -w 0 parent child")
         .finish()
-        .stderr_contains("pause that lock too")
+        .stderr_contains("pause that other lock too")
         .expect_status(75);
     let pause = redis_servers.waiting_pause("parent child third");
     gate.open();
@@ -350,8 +353,8 @@ fn a_pause_inside_a_slot_says_whether_the_next_job_can_start_there() {
         let server = Server::start();
         let run =
             |line: &str| Run::on(&server, line.split(' ')).env("REDLOCK_RUN_SLOT", slot).finish();
-        let paused =
-            run("-k g --slots 3 redlock-run pause g").stderr_contains("no other paused job runs");
+        let paused = run("-k g --slots 3 redlock-run pause g")
+            .stderr_contains("no other paused job is running");
         paused.stderr_contains(said[0]).stderr_contains(said[1]).expect_status(0);
         run("-k g --slots 3 -nq true").expect_status(next_job);
     }

@@ -62,8 +62,8 @@ fn a_release_that_finds_redis_stopped_gives_up_after_15_seconds_and_keeps_the_jo
     run.finish()
         .stdout(run.stdout_so_far())
         .stderr_contains("could not confirm the release of lock 'job'")
-        .stderr_contains("expires in ")
-        .stderr_contains(" at the latest")
+        .stderr_contains("expires within ")
+        .stderr_contains(" (later if a nested run extended it)")
         .expect_status(3);
     // The release times out after 15 s; the rest is a margin for a busy machine.
     stalls::assert_within("time to exit", opened, Duration::from_secs(19));

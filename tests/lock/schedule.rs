@@ -107,7 +107,7 @@ fn a_late_run_says_which_tick_it_is_for() {
     let late = format!(" late, for the tick {} (UTC)\n", tick.display_with_offset(Offset::UTC));
     run(&[])
         .stdout("ran\n")
-        .stderr_contains("running the job of lock 'job' 11h")
+        .stderr_contains("running the job for lock 'job' 11h")
         .stderr_contains(&late)
         .expect_status(0);
     run(&[]).expect_status(0);
@@ -123,7 +123,7 @@ fn a_typed_line_obeys_the_schedule_and_is_told_who_ran_the_tick() {
     assert_eq!(bash.run(&line).trim(), "ran");
     let shown = bash.run(&line);
     assert!(
-        shown.contains("'echo' was run by ") && shown.contains("leave --schedule out"),
+        shown.contains("'echo' was run by ") && shown.contains("omit --schedule"),
         "{shown}"
     );
 }
@@ -201,17 +201,17 @@ fn a_wrong_expression_or_zone_is_refused_before_redis_is_asked() {
     for (expression, status, reason) in [
         ("0 0 */2 * 1", 64, "cron and Kubernetes disagree"),
         ("0 0 1 * */2", 64, "cron and Kubernetes disagree"),
-        ("0 0 31 2 *", 64, "never comes"),
+        ("0 0 31 2 *", 64, "never occurs"),
         ("@nightly", 64, "not one of @hourly"),
-        ("@reboot", 64, "use --standby for a daemon, and a plain lock"),
-        ("0~30 3 * * *", 64, "the minute cannot"),
-        ("0 24 * * *", 64, "the hour cannot"),
-        ("0 0 L * *", 64, "the day of the month cannot"),
-        ("0 0 * * 5#2", 64, "the day of the week cannot"),
-        ("*/0 * * * *", 64, "the minute cannot"),
-        ("0 0 3 * * *", 64, "five fields, not 6"),
-        ("1d", 64, "five fields, not 1"),
-        ("", 64, "five fields, not 0"),
+        ("@reboot", 64, "use --standby for a daemon, or a plain lock"),
+        ("0~30 3 * * *", 64, "the minute is invalid"),
+        ("0 24 * * *", 64, "the hour is invalid"),
+        ("0 0 L * *", 64, "the day of the month is invalid"),
+        ("0 0 * * 5#2", 64, "the day of the week is invalid"),
+        ("*/0 * * * *", 64, "the minute is invalid"),
+        ("0 0 3 * * *", 64, "five fields, got 6"),
+        ("1d", 64, "five fields, got 1"),
+        ("", 64, "five fields, got 0"),
         ("CRON_TZ=Europe/Atlantis 0 3 * * *", 78, "unknown time zone 'Europe/Atlantis'"),
         ("CRON_TZ= 0 3 * * *", 78, "unknown time zone ''"),
     ] {
@@ -272,10 +272,7 @@ fn a_second_line_with_the_same_key_is_refused() {
     let (server, (expression, _)) = (Server::start(), daily(0));
     job(&server, &expression, &[], "true").finish().expect_status(0);
     let other = Run::on(&server, ["--schedule", &expression, "--key", KEY, "echo", "ran"]).finish();
-    other
-        .stderr_contains("a key of its own")
-        .stderr_contains("leave --schedule out")
-        .expect_status(78);
+    other.stderr_contains("its own key").stderr_contains("omit --schedule").expect_status(78);
 }
 
 #[test]

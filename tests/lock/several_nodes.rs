@@ -286,7 +286,7 @@ fn status_reports_the_state_of_the_majority() {
     run.job();
     status().finish().stdout_contains("held").expect_status(0);
     servers[1..].iter().for_each(Server::pause);
-    status().finish().stderr_contains("too few servers answer").expect_status(69);
+    status().finish().stderr_contains("too few servers responded").expect_status(69);
 }
 
 /// Redis reads only the first 16 KiB from a client that has gone. If those end between an attempt

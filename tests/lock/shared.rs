@@ -86,7 +86,7 @@ fn a_waiting_writer_keeps_later_readers_out() {
     let reader = waiters.holding(SHARED);
     let writer = waiters.wait("writer", &[], ":");
     let refused =
-        waiters.run(&["-s", "-n"], ":").finish().stderr_contains("a writer waits for them: ");
+        waiters.run(&["-s", "-n"], ":").finish().stderr_contains("a writer is waiting for them: ");
     refused.stderr_contains(&format!("(pid {}, sh)", writer.pid())).expect_status(75);
     let later = waiters.wait("reader", SHARED, ":");
     waiters.hand_over(reader, "writer reader", SOON);
@@ -262,7 +262,7 @@ fn stop_ends_all_readers_and_spares_those_that_come_later() {
     waiters
         .run(&["-s", "-n"], ":")
         .finish()
-        .stderr_contains("stop has asked to terminate")
+        .stderr_contains("with a stop request pending")
         .expect_status(75);
     gate.open();
     slow.finish().any_output().expect_status(0);

@@ -108,7 +108,7 @@ fn a_lock_that_is_lost_behind_a_silent_connection_is_no_silent_success() {
     scene.proxy.set(Mode::Forget(scene.proxy.seen().connections));
     scene.server.redis.send(&["DEL", KEY]);
     wait_until("a renewal is unanswered", SOON, || scene.sent("extend") > 0);
-    scene.finish().stderr_contains("cannot tell whether it was ours to the end").expect_status(0);
+    scene.finish().stderr_contains("cannot confirm that it was held throughout").expect_status(0);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_look_up_that_times_out_names_the_name_server() {
         let url = format!("{SLOW_NAME}:{}", server.port());
         sh(&server, &["-n", "--url", &url, "--connect-timeout", "300ms"], "true")
             .finish()
-            .stderr_contains("the name could not be resolved in time")
+            .stderr_contains("hostname lookup timed out")
             .stderr_contains("name servers")
             .expect_status(69);
     });

@@ -174,7 +174,7 @@ fn a_holder_cannot_outrun_release_force_by_restoring_one_server_after_the_other(
         nodes.through_proxies(&["release", "--command-timeout", "9s", "--force", KEY]).spawn();
     wait_until("the last deletion has arrived", SOON, || deletions() > before);
     nodes.proxies.iter().for_each(|proxy| proxy.set(Mode::Pass));
-    force.finish().stderr_contains("is released").expect_status(0);
+    force.finish().stderr_contains("released lock ").expect_status(0);
     assert!(
         (0..3).filter(|node| !nodes.value(*node).is_empty()).count() < 2,
         "a majority has the lock"
@@ -218,7 +218,7 @@ fn a_tie_between_a_new_holder_and_an_old_one_is_no_answer() {
     let mut stop = nodes.through_proxies(&["stop", KEY]).spawn();
     wait_until("stop has tried again", SOON, || nodes.proxies[0].seen().connections > before + 2);
     nodes.proxies[0].set(Mode::Pass);
-    stop.finish().stderr_contains("it ended after").expect_status(0);
+    stop.finish().stderr_contains("job ended after").expect_status(0);
     holder.finish().any_output().expect_signal(SIGTERM);
 }
 
@@ -285,7 +285,7 @@ fn stop_ends_a_step_although_its_token_is_released_at_that_moment() {
     let token = nodes.acquire();
     let mut step = nodes.hold(&[], &token);
     let (mut stop, ()) = nodes.after_its_first_read(&["stop", KEY], || nodes.release(&token));
-    stop.finish().stderr_contains("asked the run under the token").expect_status(0);
+    stop.finish().stderr_contains("stop requested for the run using the token").expect_status(0);
     step.finish().any_output().expect_signal(SIGTERM);
 }
 

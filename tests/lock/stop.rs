@@ -34,9 +34,10 @@ fn the_job_gets_term_at_once_and_both_stop_and_the_run_report_it() {
     // The next renewal is 8 s away.
     crate::support::stalls::assert_within("stop", began, Duration::from_secs(7));
     outcome
-        .stderr_contains(&format!("(pid {}, sh) to terminate\n", run.pid()))
-        .stderr_contains("it ended after ")
-        .stderr_contains(": died of SIGTERM\n")
+        .stderr_contains(&format!("(pid {}, sh)\n", run.pid()))
+        .stderr_contains("stop requested for ")
+        .stderr_contains("job ended after ")
+        .stderr_contains(" (died of SIGTERM)\n")
         .expect_status(0);
     run.finish().any_output().stderr_contains("redlock-run stop job\n").expect_signal(SIGTERM);
     assert!(!server.redis.exists(KEY));
@@ -49,7 +50,9 @@ fn the_job_gets_its_configured_signal_exactly_once() {
     let mut run =
         sh(&server, &["--signal", "INT", "--ttl", "3s"], logs_signals).in_dir(server.dir()).spawn();
     run.job();
-    stop(&server, &["-w", "4s", KEY]).stderr_contains("it still runs after ").expect_status(75);
+    stop(&server, &["-w", "4s", KEY])
+        .stderr_contains("job is still running after ")
+        .expect_status(75);
     std::fs::write(server.dir().join("done"), "").expect("a file");
     let outcome = run.finish();
     assert_eq!(outcome.stdout_text().matches("int").count(), 1, "{}", outcome.stdout_text());
@@ -65,7 +68,7 @@ fn the_lock_stays_until_all_of_the_jobs_group_has_ended() {
     let mut run = sh(&server, &["--ttl", "3s"], script).in_dir(server.dir()).spawn();
     run.job();
     wait_until("the subshell has started", SOON, || server.dir().join("there").exists());
-    stop(&server, &[KEY]).stderr_contains("it ended after").expect_status(0);
+    stop(&server, &[KEY]).stderr_contains("job ended after").expect_status(0);
     assert!(server.dir().join("late").exists());
     run.finish().any_output().expect_status(0);
 }
@@ -142,7 +145,10 @@ fn a_refused_request_is_not_reported_as_sent() {
     let outcome = Run::on(&server, ["stop", "--user", "viewer", KEY])
         .env("REDLOCK_RUN_PASSWORD", "secret")
         .finish();
-    outcome.check(!outcome.stderr_text().contains("asked"), "no claim that the job was asked");
+    outcome.check(
+        !outcome.stderr_text().contains("stop requested"),
+        "no claim that the job was asked",
+    );
     outcome.any_output().expect_status(77);
 }
 
@@ -152,7 +158,7 @@ fn stop_fails_with_the_reason_if_no_job_holds_the_lock() {
     stop(&server, &[KEY]).stderr_contains("lock 'job' is free").expect_status(1);
     stop(&server, &["j*"]).stderr_contains("not a pattern").expect_status(64);
     Run::on(&server, ["acquire", "--ttl", "1h", KEY]).finish().any_output().expect_status(0);
-    stop(&server, &[KEY]).stderr_contains("there is no job to terminate").expect_status(1);
+    stop(&server, &[KEY]).stderr_contains("there is no job to stop").expect_status(1);
     assert!(server.redis.exists(KEY));
     server.redis.send(&["SET", KEY, "another tool's", "PX", "60000"]);
     stop(&server, &[KEY]).stderr_contains("another tool").expect_status(76);
@@ -171,13 +177,13 @@ fn stop_can_be_interrupted_and_reports_a_killed_holder() {
         run.stderr_so_far().contains("redlock-run stop")
     });
     stopper.signal(SIGINT);
-    stopper.finish().stderr_contains("to terminate\n").expect_signal(SIGINT);
+    stopper.finish().stderr_contains("stop requested for ").expect_signal(SIGINT);
     let mut stopper = Run::on(&server, ["stop", KEY]).spawn();
     wait_until("the second request is sent", SOON, || {
-        stopper.stderr_so_far().contains("to terminate")
+        stopper.stderr_so_far().contains("stop requested for ")
     });
     run.signal(SIGKILL);
-    stopper.finish().stderr_contains(": redlock-run was killed\n").expect_status(0);
+    stopper.finish().stderr_contains(" (redlock-run was killed)\n").expect_status(0);
     run.finish().any_output().expect_signal(SIGKILL);
 }
 

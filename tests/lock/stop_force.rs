@@ -19,7 +19,7 @@ fn stop(server: &Server, args: &[&str]) -> Run {
 /// Starts `stop`, and waits until its flag is set.
 fn stopping(server: &Server, args: &[&str]) -> Running {
     let mut stopper = stop(server, args).spawn();
-    stopper.wait_for_stderr(" to terminate\n");
+    stopper.wait_for_stderr("stop requested for ");
     stopper
 }
 
@@ -46,7 +46,7 @@ fn force_kills_every_process_and_the_lock_lasts_until_then() {
         assert!(value(&server).ends_with(r#","stop":true,"force":true}"#), "{}", value(&server));
         assert_held_until_dead(&server, &sleeps);
         assert!(began.elapsed() >= Duration::from_millis(2500));
-        stopper.finish().stderr_contains("it ended after").expect_status(0);
+        stopper.finish().stderr_contains("job ended after").expect_status(0);
         run.finish().stderr_contains("stop --force job").any_output().expect_status(0);
         assert!(
             server.redis.get("job:last").is_some_and(|record| record.contains(r#""cause":"stop""#))
@@ -64,9 +64,9 @@ fn a_plain_stop_names_force_after_ten_seconds_and_force_then_ends_both() {
     assert!(plain.started().elapsed() >= Duration::from_secs(10));
     stop(&server, &["--force", KEY])
         .finish()
-        .stderr_contains(": died of SIGKILL\n")
+        .stderr_contains(" (died of SIGKILL)\n")
         .expect_status(0);
-    plain.finish().stderr_contains(": died of SIGKILL\n").expect_status(0);
+    plain.finish().stderr_contains(" (died of SIGKILL)\n").expect_status(0);
     run.finish().any_output().expect_signal(SIGKILL);
     sh(&server, &options, IGNORES_TERM).finish().expect_status(0);
 }
@@ -90,7 +90,7 @@ fn if_the_job_stays_force_says_that_an_older_run_takes_it_for_a_plain_stop() {
     let server = Server::start();
     let run = stubborn(&server, &["--kill-after", "1h"]);
     let outcome = stop(&server, &["--force", "-w", "100ms", KEY]).finish();
-    let outcome = outcome.stderr_contains("an older redlock-run takes --force for a plain stop");
+    let outcome = outcome.stderr_contains("older versions of redlock-run treat --force as a plain stop");
     outcome.stderr_contains(&format!("under pid {}", run.pid())).expect_status(75);
 }
 
@@ -153,9 +153,9 @@ fn a_run_without_an_end_is_not_said_to_have_ended() {
     let next = holding(&server, &["-q"]);
     stopper.signal(SIGCONT);
     let outcome = stopper.finish();
-    outcome.check(!outcome.stderr_text().contains("it ended"), "no claim that it ended");
+    outcome.check(!outcome.stderr_text().contains("job ended"), "no claim that it ended");
     outcome
-        .stderr_contains("may still run")
+        .stderr_contains("may still be running")
         .stderr_contains(&format!("(pid {}, sh)", next.pid()))
         .expect_status(79);
     assert!(!value(&server).contains("stop"), "the next run is left alone");
@@ -172,8 +172,8 @@ fn a_run_that_lost_its_lock_is_not_said_to_have_ended() {
     stopper.signal(SIGCONT);
     stopper
         .finish()
-        .stderr_contains("it lost its lock")
-        .stderr_contains("nobody has taken over")
+        .stderr_contains("job lost its lock")
+        .stderr_contains("the lock has no new holder")
         .expect_status(79);
 }
 
@@ -201,7 +201,7 @@ fn all_slots_ends_the_job_in_each_slot_at_once() {
     }
     gate.open();
     let outcome = stopper.finish();
-    outcome.check(outcome.stderr_text().matches("': it ended after").count() == 3, "three ends");
+    outcome.check(outcome.stderr_text().matches("': job ended after").count() == 3, "three ends");
     outcome.any_output().expect_status(0);
     stop(&server, &["--all-slots", KEY])
         .finish()
@@ -218,7 +218,7 @@ fn all_slots_succeeds_only_if_every_job_has_ended() {
         (holding(&server, &options), sh(&server, &options, IGNORES_TERM).spawn());
     stays.job();
     let outcome = stop(&server, &["--all-slots", "-w", "2s", "job:slot:2"]).finish();
-    outcome.stderr_contains("it ended").stderr_contains("it still runs").expect_status(75);
+    outcome.stderr_contains("job ended").stderr_contains("job is still running").expect_status(75);
     obeys.finish().any_output().expect_signal(SIGTERM);
     stop(&server, &["--all-slots", "--force", KEY])
         .finish()
@@ -264,13 +264,13 @@ fn under_the_token_of_acquire_the_runs_end_and_the_lock_stays() {
     let (mut obeys, mut stubborn) = (start(SLEEPS), start(IGNORES_TERM));
     let mut plain = stopping(&server, &[KEY]);
     obeys.finish().any_output().expect_signal(SIGTERM);
-    stop(&server, &["--force", KEY]).finish().stderr_contains("it ended after").expect_status(0);
+    stop(&server, &["--force", KEY]).finish().stderr_contains("job ended after").expect_status(0);
     stubborn.finish().any_output().expect_signal(SIGKILL);
-    plain.finish().stderr_contains("the 2 runs").stderr_contains("the lock stays").expect_status(0);
+    plain.finish().stderr_contains("the 2 runs").stderr_contains("the lock is still held").expect_status(0);
     assert_eq!(value(&server), before);
     stop(&server, &["--force", KEY])
         .finish()
-        .stderr_contains("there is no job to terminate")
+        .stderr_contains("there is no job to stop")
         .expect_status(1);
 }
 
@@ -317,7 +317,7 @@ fn stop_waits_for_the_nested_runs_that_outlive_their_outer_run() {
     let script = "setsid redlock-run -k job --ttl 1s --kill-after 0 -c \"trap '' TERM; sleep 600\" >&- 2>&- & exec sleep 601";
     let mut outer = sh(&server, &["--ttl", "1s"], script).in_dir(dir.path()).spawn();
     dir.all("sleep", 2);
-    stop(&server, &["-w", "2s", KEY]).finish().stderr_contains("it still runs").expect_status(75);
+    stop(&server, &["-w", "2s", KEY]).finish().stderr_contains("job is still running").expect_status(75);
     outer.finish().any_output().expect_signal(SIGTERM);
     // The record of the outer run is older than this request.
     stop(&server, &["--force", KEY])
@@ -335,6 +335,6 @@ fn a_reader_with_a_long_lease_hears_it_within_five_seconds() {
     wait_until("its first renewal", SOON, || value(&server) != first);
     stop(&server, &["-w", "7s", KEY])
         .finish()
-        .stderr_contains("their shares are gone")
+        .stderr_contains("the readers no longer hold the lock")
         .expect_status(0);
 }

@@ -282,7 +282,7 @@ fn a_user_who_may_not_read_the_history_gets_the_last_end_and_a_warning() {
             .finish()
     };
     status("--failed")
-        .stderr_contains("may not read KEY:runs")
+        .stderr_contains("cannot read KEY:runs")
         .stderr_contains("ACL SETUSER")
         .expect_status(0);
     status("--history").stderr_contains("ACL SETUSER").expect_status(77);
@@ -302,7 +302,7 @@ fn the_history_says_when_runs_were_left_out_and_keeps_an_old_failure() {
     let outcome = status(&server, &["--history", "--failed"]).stdout_contains("no end");
     outcome
         .stdout_contains("exit 3")
-        .stderr_contains("older runs of 'job' were left out")
+        .stderr_contains("older runs of 'job' were dropped from the history")
         .expect_status(0);
 }
 

@@ -61,7 +61,7 @@ fn stop_for_twenty_slots_keeps_its_wait_limit_while_one_server_hangs() {
     // A job that has not ended within the wait gives 75.
     outcome.check(matches!(outcome.code(), Some(0 | 75)), "0 or 75");
     assert_eq!(
-        outcome.within(Duration::from_secs(4)).stderr_text().matches("to terminate").count(),
+        outcome.within(Duration::from_secs(4)).stderr_text().matches("stop requested for").count(),
         2
     );
     for mut job in jobs {
@@ -88,7 +88,7 @@ fn stop_ends_the_job_in_a_healthy_slot_before_it_fails_for_another() {
     servers.tie("big:slot:3");
     let outcome = servers.command("stop --all-slots --wait 8s big").finish();
     outcome
-        .stderr_contains("'big:slot:7': it ended")
+        .stderr_contains("'big:slot:7': job ended")
         .stderr_contains("lock 'big:slot:3'")
         .expect_status(69);
     job.finish().any_output().expect_signal(SIGTERM);

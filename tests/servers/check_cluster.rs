@@ -28,8 +28,8 @@ fn each_run_names_the_master_that_evicts_keys() {
     let_evict(&cluster, 1);
     let [a, b, c] = addresses(&cluster);
     let expected = format!(
-        "ok    memory       {a}, {c}: it never drops keys (noeviction)\n\
-         warn  memory       {b}: volatile-lru: when memory is full, the server drops locks first\n"
+        "ok    memory       {a}, {c}: keys are never evicted (noeviction)\n\
+         warn  memory       {b}: volatile-lru: when memory is full, the server evicts locks first\n"
     );
     let findings = |_| {
         let outcome = check(&cluster, &[KEY]);

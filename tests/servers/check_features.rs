@@ -20,7 +20,9 @@ fn check_waits_for_a_real_notification_and_keeps_its_exit_code() {
     outcome.check(!outcome.stdout_text().contains("next renewal"), "no word of notifications");
     outcome.any_output().expect_status(0);
     proxy.replace("CLIENT", &["PING"]);
-    check(proxy.url()).stdout_contains("no notification came: a job notices stop").expect_status(0);
+    check(proxy.url())
+        .stdout_contains("no notification arrived: a job notices a stop request")
+        .expect_status(0);
     assert_eq!(server.redis.query::<u32>(&["DBSIZE"]), 0);
 }
 
@@ -28,7 +30,7 @@ fn check_waits_for_a_real_notification_and_keeps_its_exit_code() {
 fn check_says_if_notifications_are_refused() {
     let server = Server::start_with(&["--appendonly", "yes", "--rename-command", "CLIENT", ""]);
     check(&server.url())
-        .stdout_contains("CLIENT TRACKING is refused: a job notices stop")
+        .stdout_contains("CLIENT TRACKING is refused: a job notices a stop request")
         .expect_status(0);
 }
 
@@ -40,7 +42,7 @@ fn check_warns_if_scripts_use_another_database_than_other_commands() {
     check(&url).any_output().expect_status(0);
     // The proxy does not see the commands inside a script.
     proxy.replace("PTTL", &["PTTL", "absent"]);
-    let outcome = check(&url).stdout_contains("is not found outside of scripts");
+    let outcome = check(&url).stdout_contains("are not visible to other commands");
     outcome.stdout_contains("hint: use database 0").expect_status(1);
 }
 

@@ -43,7 +43,7 @@ fn check_warns_if_the_clocks_of_the_servers_differ() {
         + Duration::from_secs(600);
     proxy.replace("TIME", &["EVAL", "return ARGV", "0", &ahead.as_secs().to_string(), "0"]);
     let outcome = check().stdout_contains("proxy.sock is 9m");
-    outcome.stdout_contains("a fencing token may be smaller than an earlier one").expect_status(1);
+    outcome.stdout_contains("fencing tokens may go backwards").expect_status(1);
 }
 
 #[test]
@@ -52,7 +52,9 @@ fn check_says_what_follows_in_a_cluster_without_wait() {
     let outcome = Run::without_url(["check", "--url", &cluster.url(0)]).finish();
     outcome.check(!outcome.stdout_text().contains("Lua"), "no word of scripts, which work");
     outcome
-        .stdout_contains("has no WAIT: no replica confirms a lock, so after a failover two jobs")
+        .stdout_contains(
+            "does not support WAIT: replicas cannot confirm locks, so after a failover two jobs",
+        )
         .expect_status(1);
 }
 
@@ -65,7 +67,7 @@ fn the_hint_for_one_address_with_replicas_ends_a_job_on_the_old_master() {
     });
     Run::without_url(["check", "--command-timeout", "10s", "--url", &master.url()])
         .finish()
-        .stdout_contains("a job keeps renewing on an old master")
+        .stdout_contains("a job keeps renewing on the old master")
         .stdout_contains("min-replicas-to-write 1")
         .expect_status(1);
     if !Flavour::Redis7.needed_to("be sure to apply min-replicas-to-write to scripts") {

@@ -167,7 +167,7 @@ fn an_unresponsive_replica_is_noticed_when_the_key_has_a_hash_tag() {
     run(&cluster, &key, &["-w", "20s"], "true").finish().expect_status(0);
     cluster.servers[3].pause();
     let outcome = run(&cluster, &key, &["-n"], "true").finish();
-    outcome.stderr_contains("has not confirmed the lock").expect_status(69);
+    outcome.stderr_contains("did not confirm the lock").expect_status(69);
 }
 
 #[test]

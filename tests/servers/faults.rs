@@ -149,7 +149,7 @@ fn a_lease_that_expires_before_the_reply_exits_69_and_leaves_no_lock() {
         let options = [&["--ttl", "300ms"], wait].concat();
         let outcome =
             sh(&server, &options, "echo ran").env("REDLOCK_RUN_URL", proxy.url()).finish();
-        refused(outcome.within(Duration::from_secs(8)), 69, "too late for a lease of 300ms");
+        refused(outcome.within(Duration::from_secs(8)), 69, "too slowly for a lease of 300ms");
         assert!(!server.redis.exists(KEY));
     }
 }

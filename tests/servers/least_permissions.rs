@@ -71,7 +71,7 @@ fn the_hint_for_a_sentinel_grants_only_the_subcommands_that_are_sent() {
     paste_all(&hint);
     paste_all("ACL LOG RESET");
     run(MASTER).expect_status(0);
-    run("another").stderr_contains("they know: mymaster").expect_status(78);
+    run("another").stderr_contains("known masters: mymaster").expect_status(78);
     let refusals: Vec<redis::Value> = group.sentinels[0].redis.query(&["ACL", "LOG"]);
     assert_eq!(refusals, []);
 }

@@ -79,9 +79,9 @@ fn a_reply_in_another_protocol_exits_76() {
     for (reply, cause) in [
         (
             "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n\r\n",
-            "the server answers in HTTP,",
+            "the server speaks HTTP,",
         ),
-        ("SSH-2.0-x\r\n", "the server answers in SSH,"),
+        ("SSH-2.0-x\r\n", "the server speaks SSH,"),
         ("220 mail ready\r\n", "the server does not speak the Redis protocol;"),
     ] {
         let fake = Fake::answering(reply);

@@ -199,7 +199,7 @@ fn status_shows_the_other_locks_while_one_hash_slot_is_open() {
         let shown = Pty::spawn(at(&url, args).into_command())
             .read_until("the state of lock 'job' is unknown");
         assert!(
-            shown.contains("unknown (resharding)") && !shown.contains("has no lock"),
+            shown.contains("unknown (resharding)") && !shown.contains("no such lock"),
             "{shown}"
         );
     }

@@ -70,13 +70,13 @@ fn a_certificate_in_another_form_gets_the_name_of_that_form() {
     for (command, form) in [
         (
             "openssl x509 -trustout -addtrust serverAuth -in $CA",
-            "TRUSTED CERTIFICATE; convert it: openssl x509",
+            "TRUSTED CERTIFICATE format; convert it: openssl x509",
         ),
         ("openssl x509 -outform der -in $CA", "binary (DER"),
         ("openssl crl2pkcs7 -nocrl -certfile $CA", "PKCS #7"),
         ("openssl x509 -pubkey -noout -in $CA", "'PUBLIC KEY'"),
         ("base64 $CA", "base64 -d"),
-        ("head -n 3 $CA", "cut off"),
+        ("head -n 3 $CA", "is truncated"),
     ] {
         let convert =
             Run::of("sh", ["-c", &format!("{command} >other")]).env("CA", files.file("ca.crt"));
@@ -100,7 +100,7 @@ fn the_key_of_another_certificate_is_named_as_such() {
         )
         .finish();
         outcome
-            .stderr_contains("the private key does not belong to the client certificate")
+            .stderr_contains("the private key does not match the client certificate")
             .expect_status(78);
     }
 }
@@ -253,10 +253,10 @@ fn invalid_tls_files_and_options_exit_78_with_the_reason() {
     let (cert, key) = (files.file("rsa.crt"), files.file("rsa.key"));
     for (url, options, message) in [
         (tls, &["--cacert", "/no/such"][..], "--cacert '/no/such': no such file"),
-        (tls, &["--cacert", &key], "does not contain a certificate"),
-        (tls, &["--cert", &cert], "--cert is given alone"),
-        (tls, &["--cert", &cert, "--cert-key", &cert], "does not contain a private key"),
-        (tls, &["--sni", "not a name"], "--sni 'not a name': not a name"),
+        (tls, &["--cacert", &key], "cannot read a certificate"),
+        (tls, &["--cert", &cert], "--cert cannot be used on its own"),
+        (tls, &["--cert", &cert, "--cert-key", &cert], "cannot read a private key"),
+        (tls, &["--sni", "not a name"], "--sni 'not a name': invalid server name"),
         (plain, &["--cacert", &cert], "--cacert is given, but no address uses TLS"),
     ] {
         run(url, options).stderr_contains(message).expect_status(78);
@@ -312,7 +312,7 @@ fn a_server_certificate_of_version_1_gets_a_hint_that_works() {
         }
         for authority in ["ca.crt", "ecdsa.crt"] {
             run(authority)
-                .stderr_contains("its certificate has X.509 version 1")
+                .stderr_contains("its certificate is X.509 version 1")
                 .stderr_contains("-extfile FILE, where FILE has subjectAltName=")
                 .expect_status(77);
         }

@@ -44,7 +44,7 @@ fn a_listing_leaves_out_what_the_user_may_not_read_and_says_so_only_on_a_termina
         .expect_status(0);
     let mut terminal = Pty::spawn(as_viewer(&server, &["status"]).into_command());
     terminal.read_until("jobs:a");
-    terminal.read_until("left out 301 names that look like locks");
+    terminal.read_until("skipped 301 names that look like locks");
     let scripts: String = server.redis.query(&["INFO", "commandstats"]);
     let refused =
         scripts.lines().find(|line| line.starts_with("cmdstat_eval_ro:")).expect("a line");

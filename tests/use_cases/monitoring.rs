@@ -246,8 +246,8 @@ fn cron_mails_a_tick_that_is_skipped_because_the_job_was_moved() {
     fleet.pass(HOUR);
     start(&["--schedule", "0 4 * * *"])
         .stderr_contains("which also counts for the tick")
-        .stderr_contains("hint: that run had another --schedule")
-        .stderr_contains("if you have just moved the job")
+        .stderr_contains("hint: that run used a different --schedule")
+        .stderr_contains("if you just rescheduled the job")
         .expect_status(0);
     start(&["-q", "--schedule", "0 4 * * *"]).expect_status(0);
     // A line that catches up would otherwise send that mail all day.
@@ -328,7 +328,7 @@ fn a_tz_that_cron_does_not_obey_is_pointed_out() {
             fleet.job(&[&["--schedule", expression], options].concat(), "./backup", "echo ran");
         run.env("TZ", "JST-9").finish()
     };
-    let (fact, cure) = ("but not in TZ=JST-9", "--schedule 'CRON_TZ=");
+    let (fact, cure) = ("but --schedule uses TZ=JST-9", "--schedule 'CRON_TZ=");
     start(&expression, &[])
         .stdout("ran\n")
         .stderr_contains(fact)

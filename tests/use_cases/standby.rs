@@ -206,7 +206,7 @@ fn a_host_that_does_not_have_the_option_yet_counts_as_running_the_daemon() {
 fn a_standby_inside_a_run_of_the_same_key_is_refused() {
     let fleet = Fleet::new(1);
     let nested = fleet.job(&[], "./backup", "redlock-run --standby --key job -- echo ran").finish();
-    nested.stderr_contains("--standby cannot").expect_status(78);
+    nested.stderr_contains("cannot use --standby").expect_status(78);
     assert!(!fleet.nodes[0].redis.exists(KEY));
     let other = Run::on(
         &fleet.nodes[0],

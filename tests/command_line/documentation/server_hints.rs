@@ -49,7 +49,8 @@ fn follow(server: &ConfiguredServer, hints: &[String]) {
     for clause in hints.iter().flat_map(|hint| hint.split([',', ';'])) {
         match clause.split_whitespace().collect::<Vec<_>>()[..] {
             ["put", name, value, "in", "redis.conf"] => put_into_the_file(server, name, value),
-            ["run" | "then", "CONFIG", ref rest @ ..] | ["CONFIG", ref rest @ ..] => {
+            ["run" | "then", "CONFIG", ref rest @ ..]
+            | ["then" | "otherwise", "run", "CONFIG", ref rest @ ..] => {
                 server.redis.send(&[&["CONFIG"], rest].concat());
             }
             ["wait", "until", "INFO", "persistence", "shows", ref facts @ ..] => {
@@ -107,7 +108,7 @@ fn check_does_not_call_a_server_persistent_while_its_first_file_is_being_written
     // This ends the process that writes the file.
     server.redis.send(&["CONFIG", "SET", "appendonly", "no"]);
     assert!(
-        finding.line.starts_with("warn ") && finding.line.contains("not complete"),
+        finding.line.starts_with("warn ") && finding.line.contains("is incomplete"),
         "{}",
         finding.line
     );

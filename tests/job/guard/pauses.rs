@@ -191,7 +191,7 @@ fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
     drop(hung);
     let outcome = run.finish();
     outcome
-        .check(!outcome.stderr_text().contains("does not die"), "no report of an unkillable job");
+        .check(!outcome.stderr_text().contains("is still running after SIGKILL"), "no report of an unkillable job");
     outcome.any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead), "{tree:?}");
     assert_no_job_left(&dir);

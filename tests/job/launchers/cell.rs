@@ -168,7 +168,7 @@ impl<'a> Scene<'a> {
             };
             // A process that is alive now was also alive when the lock was checked.
             let is_alive = !job.iter().all(Process::is_dead);
-            if way != Way::LostLock && self.stderr().contains("is kept until") {
+            if way != Way::LostLock && self.stderr().contains("stays held until") {
                 self.dir.script("over", "");
             }
             (!is_held || !is_alive).then_some(is_alive)
