@@ -371,10 +371,9 @@ fn in_a_long_outage_the_job_gets_term_before_the_lock_expires() {
     server.pause();
     run.finish()
         .stdout_contains("bye")
-        .stderr_contains("redlock-run: could not renew lock 'job' for ")
-        .stderr_contains(" of its 6s lease (timed out ")
-        .stderr_contains("); stopping 'sh'")
-        .stderr_contains(" while the lock is still ours")
+        .stderr_contains("redlock-run: lost lock 'job': could not renew it for ")
+        .stderr_contains(" of its 6s lease (timed out); stopping 'sh'")
+        .stderr_contains(" before the lease ends")
         .expect_status(79);
     server.resume();
     // Renewals that were queued during the pause must not restore the lock.

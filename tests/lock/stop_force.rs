@@ -55,6 +55,16 @@ fn force_kills_every_process_and_the_lock_lasts_until_then() {
 }
 
 #[test]
+fn after_a_forced_stop_the_holder_does_not_advise_more_time() {
+    let server = Server::start();
+    let mut run = stubborn(&server, &["--ttl", "4s", "--kill-after", "100ms"]);
+    stop(&server, &["--force", KEY]).finish().any_output().expect_status(0);
+    let outcome = run.finish().any_output().stderr_contains("100ms after it was told to stop\n");
+    outcome.check(!outcome.stderr_text().contains("raise --kill-after"), "no advice");
+    outcome.expect_signal(SIGKILL);
+}
+
+#[test]
 fn a_plain_stop_names_force_after_ten_seconds_and_force_then_ends_both() {
     let server = Server::start();
     let options = ["--ttl", "3s", "--kill-after", "100ms", "--once-per", "1h"];
@@ -90,7 +100,8 @@ fn if_the_job_stays_force_says_that_an_older_run_takes_it_for_a_plain_stop() {
     let server = Server::start();
     let run = stubborn(&server, &["--kill-after", "1h"]);
     let outcome = stop(&server, &["--force", "-w", "100ms", KEY]).finish();
-    let outcome = outcome.stderr_contains("older versions of redlock-run treat --force as a plain stop");
+    let outcome =
+        outcome.stderr_contains("older versions of redlock-run treat --force as a plain stop");
     outcome.stderr_contains(&format!("under pid {}", run.pid())).expect_status(75);
 }
 
@@ -266,7 +277,11 @@ fn under_the_token_of_acquire_the_runs_end_and_the_lock_stays() {
     obeys.finish().any_output().expect_signal(SIGTERM);
     stop(&server, &["--force", KEY]).finish().stderr_contains("job ended after").expect_status(0);
     stubborn.finish().any_output().expect_signal(SIGKILL);
-    plain.finish().stderr_contains("the 2 runs").stderr_contains("the lock is still held").expect_status(0);
+    plain
+        .finish()
+        .stderr_contains("the 2 runs")
+        .stderr_contains("the lock is still held")
+        .expect_status(0);
     assert_eq!(value(&server), before);
     stop(&server, &["--force", KEY])
         .finish()
@@ -317,7 +332,10 @@ fn stop_waits_for_the_nested_runs_that_outlive_their_outer_run() {
     let script = "setsid redlock-run -k job --ttl 1s --kill-after 0 -c \"trap '' TERM; sleep 600\" >&- 2>&- & exec sleep 601";
     let mut outer = sh(&server, &["--ttl", "1s"], script).in_dir(dir.path()).spawn();
     dir.all("sleep", 2);
-    stop(&server, &["-w", "2s", KEY]).finish().stderr_contains("job is still running").expect_status(75);
+    stop(&server, &["-w", "2s", KEY])
+        .finish()
+        .stderr_contains("job is still running")
+        .expect_status(75);
     outer.finish().any_output().expect_signal(SIGTERM);
     // The record of the outer run is older than this request.
     stop(&server, &["--force", KEY])

@@ -162,7 +162,8 @@ fn the_job_is_ended_when_all_processes_resume_after_the_lease() {
     }
     let outcome = run.finish();
     // The second message appears if a renewal reaches Redis before the job is ended.
-    let reasons = ["the lease of lock 'job' ran out, not renewed for ", "lost lock 'job' after "];
+    let reasons =
+        ["lost lock 'job': the lease ran out, not renewed for ", "lost lock 'job' after "];
     outcome.check(
         reasons.iter().any(|reason| outcome.stderr_text().contains(reason)),
         "a message with the reason",
@@ -190,8 +191,10 @@ fn a_job_is_not_reported_as_unkillable_before_kill_was_sent() {
     run.signal(SIGCONT);
     drop(hung);
     let outcome = run.finish();
-    outcome
-        .check(!outcome.stderr_text().contains("is still running after SIGKILL"), "no report of an unkillable job");
+    outcome.check(
+        !outcome.stderr_text().contains("is still running after SIGKILL"),
+        "no report of an unkillable job",
+    );
     outcome.any_output().expect_status(79);
     assert!(tree.iter().all(Process::is_dead), "{tree:?}");
     assert_no_job_left(&dir);

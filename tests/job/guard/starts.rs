@@ -172,7 +172,10 @@ fn a_start_order_read_after_the_lease_expired_starts_nothing() {
     });
     assert_eq!(run.stdout_so_far(), "", "the job ran outside its lease");
     run.signal(SIGCONT);
-    run.finish().stderr_contains("nothing was run").expect_status(79);
+    run.finish()
+        .stderr_contains("lost lock 'job': the lease ran out before the command could start")
+        .stderr_contains("nothing was run")
+        .expect_status(79);
 }
 
 /// TSTP arrives after the job has set up its group and signals, while it searches PATH. That must
