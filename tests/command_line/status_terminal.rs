@@ -352,13 +352,21 @@ fn an_overdue_job_that_no_host_has_started_points_to_cron() {
     assert!(shown().contains(hint), "{}", shown());
     // A paused job is overdue for another reason, and so is one that a host has tried to start.
     run(&["pause", "nightly"]);
-    assert!(shown().contains("was due") && !shown().contains("no record of any host"), "{}", shown());
+    assert!(
+        shown().contains("was due") && !shown().contains("no record of any host"),
+        "{}",
+        shown()
+    );
     run(&["resume", "nightly"]);
     let missing =
         Run::on(&server, ["--schedule", "CRON_TZ=UTC 0 3 * * *", "-k", "nightly", "./missing"])
             .finish();
     missing.any_output().expect_status(127);
-    assert!(shown().contains("was due") && !shown().contains("no record of any host"), "{}", shown());
+    assert!(
+        shown().contains("was due") && !shown().contains("no record of any host"),
+        "{}",
+        shown()
+    );
 }
 
 #[test]
