@@ -78,8 +78,8 @@ fn persistence_on_a_server_without_a_config_file() {
     let lines = text.lines().skip_while(|line| !line.starts_with("warn  persistence")).skip(1);
     let hints: Vec<_> = lines.map_while(|line| line.trim_start().strip_prefix("hint: ")).collect();
     let expected = [
-        "do not enable AOF in redis.conf or on the server's command line first: Redis would restart with no data, or with stale data",
-        "enable it on the running server: CONFIG SET appendonly yes",
+        "turn on AOF in the running server; if you start with redis.conf or the command line, Redis restarts empty or with stale data",
+        "run CONFIG SET appendonly yes",
         "wait until INFO persistence shows aof_enabled:1 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok",
         "then run CONFIG REWRITE",
         r#"if CONFIG or CONFIG REWRITE is refused (e.g. in a container), see "Change a setting" in docs/redis/setup.md"#,
@@ -95,4 +95,44 @@ fn check_promises_no_second_that_appendfsync_does_not_keep() {
     let fact =
         "locks survive a restart, except for writes not yet synced to disk (see appendfsync)\n";
     Run::on(&server, ["check"]).finish().stdout_contains(fact).expect_status(0);
+}
+
+#[test]
+fn check_prints_identical_hints_once_but_keeps_them_in_json() {
+    let servers = [(); 3].map(|()| Server::start());
+    let urls = servers.each_ref().map(Server::url).join(" ");
+    for (line, hints) in [(&["check"][..], 1), (&["check", "--json"], 3)] {
+        let outcome = Run::without_url(line).env("REDLOCK_RUN_URL", &urls).finish();
+        let count = |part| outcome.stdout_text().matches(part).count();
+        outcome.check(count("AOF is off") == 3, "a finding for each server");
+        outcome.check(count("CONFIG SET appendonly yes") == hints, "this many hints");
+        outcome.any_output().expect_status(1);
+    }
+}
+
+#[test]
+fn a_final_timeout_names_both_timeout_options() {
+    const HINT: &str =
+        "hint: if the link to Redis is slow, raise --command-timeout and --connect-timeout\n";
+    let mut server = Server::start_on_port(&[]);
+    let plain = server.tcp_url();
+    let tls = plain.replace("redis://", "rediss://");
+    let printed = |url: &str, line: &str| {
+        let words = line.split(' ').chain(["--command-timeout=50ms", "--connect-timeout=50ms"]);
+        let words = words.chain(line.starts_with('-').then_some("true"));
+        let outcome = Run::without_url(words).env("REDLOCK_RUN_URL", url).finish();
+        let text = outcome.stdout_text() + &outcome.stderr_text();
+        outcome.any_output().expect_status(69);
+        text
+    };
+    server.pause();
+    for line in ["-n -k job", "status job", "acquire -n --ttl 1m job", "check"] {
+        let text = printed(&plain, line);
+        assert!(text.contains("timed out") && text.matches(HINT).count() == 1, "{line}: {text}");
+    }
+    let text = printed(&tls, "status job");
+    assert!(text.contains("instead of rediss://") && text.ends_with(HINT), "{text}");
+    server.kill();
+    let text = printed(&plain, "status job");
+    assert!(text.contains("refused") && !text.contains(HINT), "{text}");
 }

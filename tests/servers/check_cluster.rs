@@ -40,6 +40,7 @@ fn each_run_names_the_master_that_evicts_keys() {
             .stdout_contains("hint: repeat this on every master and replica\n")
             .stdout_contains(&format!("ok    persistence  {a}, {b}, {c}: "))
             .stdout_contains(&format!("{a}, {b}, {c} have no replica"))
+            .stdout_contains("hint: a managed service may have replicas and hide them")
             .expect_status(1);
         text
     };

@@ -4,6 +4,7 @@ use crate::stderr::Message;
 use crate::subcommands::stdout::print;
 use anyhow::Result;
 use serde::Serialize;
+use std::collections::HashSet;
 use std::fmt::Write as _;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -93,6 +94,8 @@ impl CheckReport {
 
 pub(super) fn print_findings(json: bool, findings: &[Finding]) -> Result<()> {
     let mut out = String::new();
+    // Several servers often need the same advice. In JSON, each object keeps its hint.
+    let mut printed_hints = HashSet::new();
     for finding in findings {
         if json {
             for object in finding.to_json_objects() {
@@ -109,7 +112,8 @@ pub(super) fn print_findings(json: bool, findings: &[Finding]) -> Result<()> {
         let servers =
             finding.servers.join(", ") + if finding.servers.is_empty() { "" } else { ": " };
         let _ = writeln!(out, "{verdict:5} {:12} {servers}{}", finding.about, finding.text);
-        for hint in finding.hint.iter().flat_map(|hint| hint.lines()) {
+        let new_hint = finding.hint.iter().filter(|hint| printed_hints.insert(*hint));
+        for hint in new_hint.flat_map(|hint| hint.lines()) {
             let _ = writeln!(out, "{:5} {:12} hint: {hint}", "", "");
         }
     }
