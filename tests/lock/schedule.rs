@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::support::bash::Bash;
 use crate::support::jobs::{Gate, KEY, holding, sh};
 use crate::support::wait::SOON;
-use crate::support::{Outcome, Run, Server, container, tools, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, container, tools, wait_until};
 
 /// A daily schedule in UTC whose last tick was `minutes` ago, and that tick.
 fn daily(minutes: i64) -> (String, Timestamp) {
@@ -122,10 +122,7 @@ fn a_typed_line_obeys_the_schedule_and_is_told_who_ran_the_tick() {
     let line = format!("redlock-run --schedule '{}' --key job -- echo ran", daily(0).0);
     assert_eq!(bash.run(&line).trim(), "ran");
     let shown = bash.run(&line);
-    assert!(
-        shown.contains("'echo' was run by ") && shown.contains("omit --schedule"),
-        "{shown}"
-    );
+    assert!(shown.contains("'echo' was run by ") && shown.contains("omit --schedule"), "{shown}");
 }
 
 #[test]
@@ -193,6 +190,25 @@ fn a_host_in_another_zone_says_why_it_does_nothing() {
         .stderr_contains("hosts are in different time zones; add CRON_TZ=")
         .expect_status(0);
     run("EST5", &["-q"]).expect_status(0);
+}
+
+#[test]
+fn hosts_that_disagree_on_a_named_zone_are_told_to_update_tzdata() {
+    let server = Server::start();
+    let expression = daily(0).0.replace("CRON_TZ=UTC", "CRON_TZ=Some/Where");
+    // Each host has a zone file of that name, with a fixed offset of its own.
+    let run = |offset: i32| {
+        let tzdata = JobDir::new();
+        let counts = [0, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
+        let file = [&b"TZif"[..], &[0; 16], &counts, &offset.to_be_bytes(), b"\0\0ABC\0"].concat();
+        std::fs::create_dir(tzdata.path().join("Some")).expect("a folder");
+        std::fs::write(tzdata.path().join("Some/Where"), file).expect("a zone file");
+        job(&server, &expression, &[], "echo ran").env("TZDIR", tzdata.path()).finish()
+    };
+    run(0).stdout("ran\n").expect_status(0);
+    let outcome = run(-5 * 3600).stderr_contains("update tzdata");
+    outcome.check(!outcome.stderr_text().contains("add CRON_TZ="), "no advice that is followed");
+    outcome.expect_status(0);
 }
 
 #[test]
