@@ -19,6 +19,8 @@ use crate::support::{JobDir, Process, Run, Running, Server, proc, wait_until};
 
 /// Only the job's processes are signalled.
 mod bystanders;
+/// The wrapper and the guard are killed at once.
+mod killed_together;
 /// Stopping and resuming the wrapper, the guard and the job.
 mod pauses;
 /// Failures between acquiring the lock and starting the job.
@@ -184,25 +186,6 @@ fn a_tick_runs_again_if_its_job_died_with_the_guard() {
     guard_of(&run.wrapper()).signal(SIGKILL);
     run.finish().any_output().expect_signal(SIGKILL);
     sh(&server, &tick, "echo ran").finish().stdout("ran\n").expect_status(0);
-}
-
-/// A documented limit: if wrapper and guard are killed together, the kernel kills only the leader.
-/// Its descendants keep running.
-#[test]
-fn the_leader_dies_when_wrapper_and_guard_are_killed_together() {
-    let server = Server::start();
-    let dir = JobDir::new();
-    let script = "trap '' TERM; sleep 600 & echo $$; exec tail -f /dev/null";
-    let mut run = sh(&server, &["--ttl", TTL], script).in_dir(dir.path()).spawn();
-    let leader = run.job();
-    let (wrapper, guard) = (run.wrapper(), guard_of(&run.wrapper()));
-    // Stop both first, so that neither can react to the other's death.
-    stop(&wrapper);
-    guard.signal(SIGSTOP);
-    guard.signal(SIGKILL);
-    wrapper.signal(SIGKILL);
-    assert_dead_before(end_of_lease(&server), &[leader]);
-    wait_until("the lease expires", SOON, || !server.redis.exists(KEY));
 }
 
 #[test]

@@ -22,6 +22,8 @@ mod hidden;
 mod interrupts;
 /// Real launchers, such as su and sudo, against every way to end a job.
 mod launchers;
+/// The wrapper and the guard protect themselves from a job that exhausts its memory.
+mod memory;
 /// Processes that ignore the first signal, or that are found late.
 mod missed_signals;
 /// Unusual jobs and systems.

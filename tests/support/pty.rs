@@ -12,6 +12,7 @@ use nix::fcntl::OFlag;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::pty::{grantpt, posix_openpt, ptsname_r, unlockpt};
+use nix::sys::stat::Mode;
 use nix::sys::termios::{Termios, tcgetattr};
 use nix::unistd::setsid;
 
@@ -167,4 +168,18 @@ fn open() -> (File, File) {
         .expect("the slave");
     let master = master.as_fd().try_clone_to_owned();
     (master.expect("a second handle").into(), slave)
+}
+
+/// Starts `command` without the terminal that the tests may be running on, but in the same session.
+/// A job then gets a process group of its own.
+pub(crate) fn leave_terminal(command: &mut Command) {
+    let leave = || {
+        if let Ok(terminal) = nix::fcntl::open(c"/dev/tty", OFlag::O_RDONLY, Mode::empty()) {
+            // SAFETY: TIOCNOTTY takes no argument.
+            unsafe { libc::ioctl(terminal.as_raw_fd(), libc::TIOCNOTTY) };
+        }
+        Ok(())
+    };
+    // SAFETY: `leave` neither allocates nor takes a lock.
+    unsafe { command.pre_exec(leave) };
 }

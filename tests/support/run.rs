@@ -14,7 +14,7 @@ use std::time::Instant;
 use super::client::Client;
 use super::outcome::Outcome;
 use super::running::Running;
-use super::seccomp::forbid_call;
+use super::seccomp::{forbid_call, kill_on_call};
 use super::server::Server;
 use super::{lanes, scratch, stalls};
 
@@ -84,6 +84,14 @@ impl Run {
         self
     }
 
+    /// Kills a process that calls mlock(2) or a variant, as `SystemCallFilter=~@memlock` does.
+    pub(crate) fn killed_on_mlock(mut self) -> Self {
+        for call in [nix::libc::SYS_mlock, nix::libc::SYS_mlock2, nix::libc::SYS_mlockall] {
+            kill_on_call(&mut self.command, call);
+        }
+        self
+    }
+
     /// Gives it `bytes` on standard input.
     pub(crate) fn stdin_bytes(mut self, bytes: &[u8]) -> Self {
         let mut file = scratch::file();
@@ -103,6 +111,12 @@ impl Run {
     /// stopped and resumed.
     pub(crate) fn in_own_process_group(mut self) -> Self {
         self.command.process_group(0);
+        self
+    }
+
+    /// Starts it without a terminal, even if the tests have one.
+    pub(crate) fn without_terminal(mut self) -> Self {
+        super::pty::leave_terminal(&mut self.command);
         self
     }
 

@@ -1,4 +1,4 @@
-//! A seccomp filter that rejects one system call, as some sandboxes do.
+//! A seccomp filter that rejects a system call, as some sandboxes do.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -8,18 +8,22 @@ use nix::libc::{self, c_ulong, sock_filter, sock_fprog};
 
 /// Makes the system call `number` fail with EPERM in `command` and its descendants.
 pub(crate) fn forbid_call(command: &mut Command, number: libc::c_long) {
+    filter_call(command, number, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32);
+}
+
+/// Kills a process that makes the system call `number`, as systemd's `SystemCallFilter=` does.
+pub(crate) fn kill_on_call(command: &mut Command, number: libc::c_long) {
+    filter_call(command, number, libc::SECCOMP_RET_KILL_PROCESS);
+}
+
+fn filter_call(command: &mut Command, number: libc::c_long, action: u32) {
     let number = number.try_into().expect("a small number");
     let forbid = move || {
-        // Load the call's number; skip one instruction unless it is ours; return EPERM; allow.
+        // Load the call's number; skip one instruction unless it is ours; return `action`; allow.
         let mut filter = [
             sock_filter { code: 0x20, jt: 0, jf: 0, k: 0 },
             sock_filter { code: 0x15, jt: 0, jf: 1, k: number },
-            sock_filter {
-                code: 0x06,
-                jt: 0,
-                jf: 0,
-                k: libc::SECCOMP_RET_ERRNO | libc::EPERM as u32,
-            },
+            sock_filter { code: 0x06, jt: 0, jf: 0, k: action },
             sock_filter { code: 0x06, jt: 0, jf: 0, k: libc::SECCOMP_RET_ALLOW },
         ];
         let program = sock_fprog { len: 4, filter: filter.as_mut_ptr() };

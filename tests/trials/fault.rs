@@ -13,6 +13,8 @@ pub(crate) enum Fault {
     WrapperStop,
     /// `kill -9` of the guard.
     GuardKill,
+    /// `kill -9` of wrapper and guard at once.
+    BothKill,
     /// `kill -STOP` of the guard, three times.
     GuardStop,
     /// The guard is stopped every 2 ms, while Redis is unreachable.
@@ -46,10 +48,11 @@ pub(crate) enum Fault {
 }
 
 /// All faults, with their names in `FAULT=` and in the report.
-pub(crate) const FAULTS: [(Fault, &str); 18] = [
+pub(crate) const FAULTS: [(Fault, &str); 19] = [
     (Fault::WrapperKill, "wrapper-kill"),
     (Fault::WrapperStop, "wrapper-stop"),
     (Fault::GuardKill, "guard-kill"),
+    (Fault::BothKill, "both-kill"),
     (Fault::GuardStop, "guard-stop"),
     (Fault::GuardHeld, "guard-held"),
     (Fault::PauseShort, "pause-short"),
@@ -117,7 +120,7 @@ impl Fault {
     pub(crate) fn needs_no_guard(self) -> bool {
         use Fault::{FrozenStart, GuardHeld, GuardKill, GuardStop, PauseLong, PauseShort};
         !matches!(self, FrozenStart | GuardHeld | GuardKill | GuardStop | PauseLong | PauseShort)
-            && !matches!(self, Self::LimitStopped | Self::ForceStopped)
+            && !matches!(self, Self::BothKill | Self::LimitStopped | Self::ForceStopped)
     }
 
     /// Whether the wrapper survives this fault and must report a lost lock. `was_free` says whether

@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::bystanders::Bystanders;
-use crate::fault::Target;
+use crate::fault::{Fault, Target};
 use crate::grants::{self, Change};
 use crate::moment::Moment;
 use crate::plan::Plan;
@@ -20,7 +20,7 @@ use crate::roles;
 use crate::scanner::{Scanner, Stat};
 use crate::support::jobs::KEY;
 use crate::support::program::{current_exe, shutdown_requested};
-use crate::support::{Proxy, Server};
+use crate::support::{Proxy, Server, pty};
 use crate::tree::Tree;
 use crate::watch::{Stalls, Watch};
 
@@ -103,6 +103,9 @@ impl<'a> Fixture<'a> {
         command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.env("REDLOCK_RUN_URL", url).env("REDLOCK_RUN_CONFIG", "/dev/null");
         command.process_group(bystanders.caller_group());
+        if plan.fault == Fault::BothKill {
+            pty::leave_terminal(&mut command);
+        }
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
         let launched = Moment::now();
         let wrapper = command.spawn().expect("the program under test to start");

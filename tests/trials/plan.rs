@@ -62,7 +62,7 @@ impl Plan {
         Rng::new(seed, u64::MAX - round).shuffle(&mut deck);
         let fault = deck[usize::try_from(card).expect("an index")];
         let mut rng = Rng::new(seed, number);
-        let job = draw_job(&mut rng);
+        let job = draw_job(&mut rng, fault);
         let ttl = Duration::from_millis(rng.number(500..2000));
         let kill_after = match rng.number(0..5) {
             0 => Some(Duration::ZERO),
@@ -97,10 +97,7 @@ impl Plan {
     /// distinguish their orphans from a process of the job that has left its group and cleared its
     /// environment.
     fn hides_from_the_wrapper(&self) -> bool {
-        let job = self.job;
-        self.fault == Fault::GuardKill
-            && job.empty_env
-            && matches!(job.shape, "daemon" | "nested-daemons")
+        self.fault == Fault::GuardKill && self.job.empty_env && has_daemons(self.job.shape)
     }
 
     fn draw_steps(&mut self, rng: &mut Rng) {
@@ -121,6 +118,11 @@ impl Plan {
                 ]
             }
             Fault::GuardKill => vec![(at_once, Action::Signal(Target::Guard, Signal::SIGKILL))],
+            // Stop both first, so that neither can react to the other's death.
+            Fault::BothKill => vec![
+                (at_once, Action::Signal(both, stop)),
+                (at_once, Action::Signal(both, Signal::SIGKILL)),
+            ],
             Fault::GuardStop => [at_once, any / 4, any / 2]
                 .map(|at| (at, Action::Signal(Target::Guard, stop)))
                 .into(),
@@ -241,8 +243,13 @@ impl Plan {
     }
 }
 
-fn draw_job(rng: &mut Rng) -> Job {
-    let shapes = [
+/// Whether a job of this shape has processes outside its process group.
+fn has_daemons(shape: &str) -> bool {
+    matches!(shape, "daemon" | "nested-daemons")
+}
+
+fn draw_job(rng: &mut Rng, fault: Fault) -> Job {
+    let mut shapes = vec![
         ("single", 1),
         ("tree", 4),
         ("daemon", 2),
@@ -250,6 +257,10 @@ fn draw_job(rng: &mut Rng) -> Job {
         ("memory", 2),
         ("forking", 2),
     ];
+    if fault == Fault::BothKill {
+        // A documented limitation: the kernel kills only the command's process group.
+        shapes.retain(|(shape, _)| !has_daemons(shape));
+    }
     let (shape, processes) = rng.one_of(&shapes);
     let on_term = rng.one_of(&[OnTerm::AllEnd, OnTerm::AllStay, OnTerm::OthersStay]);
     Job { shape, processes, on_term, empty_env: rng.chance(30) }
