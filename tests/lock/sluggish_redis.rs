@@ -103,6 +103,25 @@ fn one_signal_ends_a_release_after_its_first_two_seconds() {
 }
 
 #[test]
+fn only_a_second_signal_ends_the_release_of_a_finished_tick() {
+    for is_signalled_twice in [false, true] {
+        let mut scene = Scene::start(&["--once-per", "1h", "--ttl", "10m"]);
+        scene.proxy.set(Mode::BlackHole);
+        scene.end_job_and_await_release();
+        scene.run.signal(SIGTERM);
+        scene.run.keeps_running(Duration::from_secs(3));
+        if is_signalled_twice {
+            scene.run.signal(SIGTERM);
+            scene.finish().stderr_contains("gave up releasing lock 'job'").expect_status(0);
+        } else {
+            scene.proxy.set(Mode::Pass);
+            scene.finish().any_output().expect_status(0);
+            assert!(scene.server.redis.exists("job:tick"));
+        }
+    }
+}
+
+#[test]
 fn a_lock_that_is_lost_behind_a_silent_connection_is_no_silent_success() {
     let mut scene = Scene::start(&["--no-trace", "--ttl", "10m"]);
     scene.proxy.set(Mode::Forget(scene.proxy.seen().connections));
