@@ -88,6 +88,23 @@ fn a_release_replaces_a_dead_connection_after_the_usual_timeout() {
 }
 
 #[test]
+fn a_dead_connection_after_a_slow_renewal_does_not_use_up_a_short_lease() {
+    let mut scene = Scene::start(&["--ttl", "8s"]);
+    await_renewal(&scene.server);
+    scene.proxy.set(Mode::Delay(Duration::from_millis(450)));
+    // Once the second renewal is sent, the first has had its slow reply.
+    let renewals = scene.sent("extend");
+    wait_until("a renewal has been slow", SOON, || scene.sent("extend") >= renewals + 2);
+    scene.run.keeps_running(Duration::from_millis(700));
+    scene.proxy.set(Mode::Forget(scene.proxy.seen().connections));
+    scene.finish().any_output().expect_status(0);
+    Run::on(&scene.server, ["status", "--max-age", "1h", KEY])
+        .finish()
+        .any_output()
+        .expect_status(0);
+}
+
+#[test]
 fn one_signal_ends_a_release_after_its_first_two_seconds() {
     for signal_after in [Duration::ZERO, Duration::from_secs(3)] {
         let mut scene = Scene::start(&["--ttl", "10m"]);
