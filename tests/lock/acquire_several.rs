@@ -6,6 +6,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::support::jobs::{KEY, SLEEPS};
+use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays};
 use crate::support::{Mode, Outcome, Proxy, Run, Running, Server, in_parallel, trials, wait_until};
 
@@ -305,4 +306,65 @@ fn a_hung_node_does_not_delay_each_of_many_locks() {
     let args = ["acquire", "-n", "--ttl", "1h"].into_iter().chain(keys.iter().map(String::as_str));
     let outcome = Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish();
     outcome.any_output().stderr_contains("101 locks are held").expect_status(0);
+}
+
+#[test]
+fn looking_the_names_up_does_not_wait_for_a_hung_node() {
+    let servers: Vec<_> = (0..3).map(|_| Server::start()).collect();
+    let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+    let run = |line: &str| Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", &urls);
+    for line in ["--key a true", "--key b true"] {
+        run(line).finish().expect_status(0);
+    }
+    for server in &servers {
+        server.redis.send(&["SET", "a", "another tool"]);
+    }
+    servers[2].pause();
+    for names in ["a b", "*"] {
+        let line = format!("acquire --command-timeout 10m --ttl 1h -w 10m {names}");
+        run(&line).spawn().wait_for_stderr("waiting: ");
+    }
+}
+
+#[test]
+fn no_lock_expires_while_acquire_waits_for_a_hung_node() {
+    let servers: Vec<_> = (0..3).map(|_| Server::start()).collect();
+    let urls = servers.iter().map(Server::url).collect::<Vec<_>>().join(" ");
+    servers[2].pause();
+    let line = "acquire --command-timeout 10m -n --ttl 15s a b";
+    let outcome = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls).finish();
+    outcome.any_output().expect_status(0);
+    assert!(servers[0].redis.exists("a") && servers[0].redis.exists("b"));
+}
+
+/// Acquires two locks while the last of `servers` is too distant for the first request. Its
+/// connection needs a `SELECT`, so it is not ready before the others have answered.
+fn acquire_beside_a_distant_node(servers: &[Server; 3], names: &str) -> String {
+    let distant = Proxy::on_port(&servers[2]);
+    distant.set(Mode::Delay(Duration::from_millis(300)));
+    let urls = format!("{} {} {}/1", servers[0].url(), servers[1].url(), distant.url());
+    let line = format!("acquire --command-timeout 20s -n --ttl 1h {names}");
+    let outcome = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls).finish();
+    let token = outcome.stdout_text().trim_end().to_owned();
+    outcome.any_output().expect_status(0);
+    token
+}
+
+#[test]
+fn a_distant_node_gets_each_lock_too() {
+    let servers = [(); 3].map(|()| Server::start());
+    // Slots need no lookup, during which the connection could become ready.
+    let token = acquire_beside_a_distant_node(&servers, "a:slot:1 b:slot:1");
+    servers[2].redis.send(&["SWAPDB", "0", "1"]);
+    for key in ["a", "b"] {
+        assert!(servers[2].redis.get(key).is_some_and(|value| value.contains(&token)), "{key}");
+    }
+}
+
+#[test]
+fn a_distant_node_is_waited_for_if_another_refuses_requests() {
+    let servers = [(); 3].map(|()| Server::start());
+    servers[1].redis.send(&["CONFIG", "SET", "replica-serve-stale-data", "no"]);
+    servers[1].redis.send(&["REPLICAOF", "127.0.0.1", &free_port().to_string()]);
+    acquire_beside_a_distant_node(&servers, "a b:slot:1");
 }

@@ -1,0 +1,111 @@
+//! The last stage of acquiring several locks: each lock is moved from its own token to a common one.
+
+use super::faults;
+use super::options::HeldLock;
+use super::retry::retry_on_temporary_fault;
+use super::round::{majority_decision, vote};
+use crate::client::{Fault, Interrupt, Interrupted, Nodes};
+use crate::clock::BootTime;
+use crate::key::Key;
+use crate::protocol::{LockMode, RepairLockRequest, SwapToken};
+use crate::stored::Token;
+use std::time::Duration;
+
+/// How long to retry moving one lock while Redis is unavailable.
+const SWAP_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Waiting for a node that hangs may use up this fraction of the locks' TTL.
+const TTL_SHARE_FOR_LAGGING_NODE: u32 = 10;
+
+pub(super) struct TokenChange {
+    pub(super) common: Token,
+    /// The TTL that the locks get with the common token.
+    pub(super) ttl: Duration,
+    /// The TTL that the locks have with their own tokens.
+    pub(super) first_ttl: Duration,
+}
+
+impl TokenChange {
+    /// Moves all `locks`. A fault comes with the index of the last lock that may have been moved.
+    ///
+    /// A minority that lags behind is waited for only once a majority has moved every lock, because
+    /// the other locks could expire meanwhile.
+    pub(super) fn apply(
+        &self,
+        nodes: &mut Nodes,
+        locks: &[(&Key, HeldLock)],
+        interrupt: &mut dyn Interrupt,
+    ) -> Result<(), (usize, Fault)> {
+        let mut lagging = Vec::new();
+        for (at, (key, held)) in locks.iter().enumerate() {
+            let moved = self.move_on_majority(nodes, key, held, interrupt);
+            lagging.push(moved.map_err(|fault| (at, fault))?);
+        }
+        for index in 0..nodes.count() {
+            let missed = locks.iter().zip(&lagging).filter(|(_, nodes)| nodes.contains(&index));
+            self.catch_up(nodes, index, missed.map(|(lock, _)| lock), interrupt)
+                .map_err(|interrupted| (locks.len() - 1, interrupted.into()))?;
+        }
+        Ok(())
+    }
+
+    const fn swap<'a>(&self, key: &'a Key, held: &HeldLock) -> SwapToken<'a> {
+        SwapToken { key, token: held.value.token(), successor: self.common, ttl: self.ttl }
+    }
+
+    /// Returns the indexes of the nodes that have not confirmed the move.
+    fn move_on_majority(
+        &self,
+        nodes: &mut Nodes,
+        key: &Key,
+        held: &HeldLock,
+        interrupt: &mut dyn Interrupt,
+    ) -> Result<Vec<usize>, Fault> {
+        let until = BootTime::now() + SWAP_RETRY_TIMEOUT;
+        let lagging = retry_on_temporary_fault(until, interrupt, |interrupt| {
+            nodes.without_silent_minority(|nodes| {
+                let answers =
+                    nodes.ask_all_nodes(self.swap(key, held), BootTime::NEVER, interrupt)?;
+                let lags = |index: &usize| answers[*index].as_ref().and_then(vote) != Some(true);
+                let lagging = (0..answers.len()).filter(lags).collect();
+                Ok(majority_decision(answers)?.then_some(lagging))
+            })
+        })?;
+        lagging.ok_or_else(|| faults::lock_vanished_fault(&nodes.describe_addresses(), key))
+    }
+
+    /// Moves `locks` on the node at `index`, until a request fails. A distant node may still have
+    /// been connecting when the majority granted a lock. No renewal would restore the lock there,
+    /// so that is done here.
+    fn catch_up<'a>(
+        &self,
+        nodes: &mut Nodes,
+        index: usize,
+        locks: impl Iterator<Item = &'a (&'a Key, HeldLock)>,
+        interrupt: &mut dyn Interrupt,
+    ) -> Result<(), Interrupted> {
+        let limit = || BootTime::now() + self.ttl / TTL_SHARE_FOR_LAGGING_NODE;
+        for (key, held) in locks {
+            let swap = self.swap(key, held);
+            let mut moved = nodes.ask_one_node(index, &swap, limit(), interrupt)?;
+            if moved == Ok(false) {
+                let repair = RepairLockRequest {
+                    key,
+                    mode: &LockMode::Exclusive,
+                    token: swap.token,
+                    value: Some(&held.value),
+                    ttl: self.first_ttl,
+                    fencing: held.fencing,
+                    newest: None,
+                };
+                // The node has just answered, so the swap follows on the same connection.
+                let _ = nodes.start_round_on_nodes(repair, limit(), |other| other == index);
+                moved = nodes.ask_one_node(index, &swap, limit(), interrupt)?;
+            }
+            if moved.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
