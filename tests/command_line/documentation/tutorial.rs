@@ -104,7 +104,10 @@ fn the_tutorial_shows_the_real_output() {
                     let is_free = || !server.redis.exists("demo") && !server.redis.exists("daily");
                     wait_until("the last run has released its lock", SOON, is_free);
                 }
-                terminal.type_command(command);
+                // With the zone only in `TZ`, a late run rightly warns if it happens to start at
+                // midnight in UTC or in the host's zone.
+                let schedule = format!("--schedule 'CRON_TZ={zone} @daily'");
+                terminal.type_command(&command.replace("--schedule @daily", &schedule));
             } else {
                 if line == "^C" {
                     terminal.bash.pty.write("\x03");
