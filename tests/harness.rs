@@ -100,7 +100,9 @@ fn a_query_that_a_signal_interrupts_is_executed_once() {
     let proxy = Proxy::on_socket(&server);
     proxy.set(Mode::HoldReplies);
     let client = Client::new(proxy.url().into(), None);
-    let query = thread::spawn(move || client.query::<u64>(&["INCR", "a"]));
+    // Single queries use such a connection too.
+    let mut connection = client.connect().expect("a connection");
+    let query = thread::spawn(move || redis::cmd("INCR").arg("a").query::<u64>(&mut connection));
     wait_until("Redis has executed the request", SOON, || server.redis.exists("a"));
     stays("the request is not repeated", Duration::from_millis(100), || {
         // SAFETY: the thread has not been joined, so its id is valid.
@@ -108,7 +110,7 @@ fn a_query_that_a_signal_interrupts_is_executed_once() {
         proxy.seen().connections == 1
     });
     proxy.set(Mode::Pass);
-    assert_eq!(query.join().expect("a reply"), 1);
+    assert_eq!(query.join().expect("no panic").expect("a reply"), 1);
 }
 
 #[test]

@@ -191,8 +191,8 @@ fn no_start_is_recorded_without_the_lock_without_a_trace_or_by_a_nested_run() {
     let start = requests[..start].iter().rposition(|byte| *byte == b'*').expect("a request");
     assert!(String::from_utf8_lossy(&requests[start..]).contains(r#""begun":true,"holder""#));
     let mut connection = server.redis.connect().expect("a connection");
-    connection.send_packed_command(&requests[start..]).expect("Redis to take it");
-    connection.recv_response().expect("a reply");
+    redis::ConnectionLike::req_packed_command(&mut connection, &requests[start..])
+        .expect("a reply");
     assert_eq!(starts(&server), 0);
 }
 

@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use redis::{Connection, FromRedisValue, IntoConnectionInfo as _, RedisResult, ToRedisArgs};
+use redis::{ConnectionLike, FromRedisValue, Parser, RedisResult, ToRedisArgs, Value};
 use socket2::Socket;
 
 /// Makes a query to a stopped server fail instead of hanging the test.
@@ -29,6 +29,44 @@ impl Read for Uninterrupted {
     }
 }
 
+/// A connection for several commands. Unlike the redis crate's, it survives EINTR.
+pub(crate) struct Connection {
+    socket: Uninterrupted,
+    parser: Parser,
+}
+
+impl ConnectionLike for Connection {
+    fn req_packed_command(&mut self, command: &[u8]) -> RedisResult<Value> {
+        self.socket.0.write_all(command)?;
+        self.parser.parse_value(&mut self.socket)
+    }
+
+    fn req_packed_commands(
+        &mut self,
+        commands: &[u8],
+        ignored: usize,
+        wanted: usize,
+    ) -> RedisResult<Vec<Value>> {
+        self.socket.0.write_all(commands)?;
+        for _ in 0..ignored {
+            self.parser.parse_value(&mut self.socket)?.extract_error()?;
+        }
+        (0..wanted).map(|_| self.parser.parse_value(&mut self.socket)).collect()
+    }
+
+    fn get_db(&self) -> i64 {
+        0
+    }
+
+    fn check_connection(&mut self) -> bool {
+        redis::cmd("PING").exec(self).is_ok()
+    }
+
+    fn is_open(&self) -> bool {
+        true
+    }
+}
+
 /// A server's URL and password.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
@@ -44,12 +82,7 @@ impl Client {
 
     /// Opens an authenticated connection.
     pub(crate) fn connect(&self) -> RedisResult<Connection> {
-        let address = self.url.as_str().into_connection_info()?;
-        // Otherwise two more commands would precede each query.
-        let settings = address.redis_settings().clone().set_skip_set_lib_name();
-        let client = redis::Client::open(address.set_redis_settings(settings))?;
-        let mut connection = client.get_connection_with_timeout(TIMEOUT)?;
-        connection.set_read_timeout(Some(TIMEOUT))?;
+        let mut connection = Connection { socket: self.open_socket()?, parser: Parser::new() };
         if let Some(password) = &self.password {
             redis::cmd("AUTH").arg(password).exec(&mut connection)?;
         }
@@ -62,15 +95,7 @@ impl Client {
         &self,
         words: &[impl ToRedisArgs],
     ) -> RedisResult<T> {
-        let mut socket = self.open_socket()?;
-        let mut ask = |command: &redis::Cmd| {
-            socket.0.write_all(&command.get_packed_command())?;
-            redis::Parser::new().parse_value(&mut socket)?.extract_error()
-        };
-        if let Some(password) = &self.password {
-            ask(redis::cmd("AUTH").arg(password))?;
-        }
-        Ok(T::from_redis_value(ask(redis::Cmd::new().arg(words))?)?)
+        redis::Cmd::new().arg(words).query(&mut self.connect()?)
     }
 
     fn open_socket(&self) -> io::Result<Uninterrupted> {
@@ -97,7 +122,7 @@ impl Client {
     /// Sends one command that must succeed and whose reply does not matter.
     #[track_caller]
     pub(crate) fn send(&self, words: &[&str]) {
-        self.query::<redis::Value>(words);
+        self.query::<Value>(words);
     }
 
     /// The string at `key`.
@@ -142,11 +167,11 @@ impl Client {
             let key = String::from_utf8_lossy(&key).into_owned();
             let kind: String = self.try_query(&["TYPE", &key])?;
             let left: i64 = self.try_query(&["PTTL", &key])?;
-            let value: redis::Value = match kind.as_str() {
+            let value: Value = match kind.as_str() {
                 "string" => self.try_query(&["GET", &key])?,
                 "list" => self.try_query(&["LRANGE", &key, "0", "-1"])?,
                 "zset" => self.try_query(&["ZRANGE", &key, "0", "-1", "WITHSCORES"])?,
-                _ => redis::Value::Nil,
+                _ => Value::Nil,
             };
             let _ = writeln!(shown, "  {key:?} {kind} pttl {left}: {value:?}");
         }

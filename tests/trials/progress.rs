@@ -5,12 +5,12 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use redis::Connection;
 
 use crate::fault::{Action, Anchor, Target};
 use crate::fixture::{Fixture, Plant, TrialError, check_interrupted};
 use crate::grants;
 use crate::moment::{Moment, WallClock};
+use crate::support::client::Connection;
 use crate::support::jobs::KEY;
 
 /// The value and the TTL (ms) with which the other client takes the lock.
@@ -235,17 +235,11 @@ fn pids(fixture: &Fixture<'_>) -> Vec<i32> {
     fixture.tree.living().iter().map(|process| process.pid).collect()
 }
 
-/// Blocks SIGCHLD meanwhile, because the child of another trial would otherwise interrupt the read.
-/// The command cannot simply be repeated, because a second `SET NX` has another answer.
 fn query<T: redis::FromRedisValue>(
     command: &redis::Cmd,
-    redis: &mut redis::Connection,
+    redis: &mut Connection,
 ) -> Result<T, TrialError> {
-    let children = nix::sys::signal::SigSet::from(nix::sys::signal::Signal::SIGCHLD);
-    let _ = children.thread_block();
-    let reply = command.query(redis);
-    let _ = children.thread_unblock();
-    reply.map_err(|error| setup_error(&error))
+    command.query(redis).map_err(|error| setup_error(&error))
 }
 
 /// Reports a Redis error as a failure of the test setup, not of the program under test.
