@@ -225,7 +225,7 @@ fn a_start_that_redis_cannot_take_is_sent_again() {
     };
     wait_until("the start was refused twice", SOON, || tries() > 2);
     assert_eq!(starts(&server), 0);
-    proxy.refuse("NO-COMMAND", "");
+    proxy.restore();
     wait_until("the start is recorded", SOON, || starts(&server) == 1);
 }
 

@@ -30,6 +30,8 @@ mod replies;
 mod resharding;
 /// Passwords and certificates that are rotated during a run.
 mod rotation;
+/// Temporary errors in reply to commands that a server may also refuse for good.
+mod temporary_errors;
 /// TLS and certificates.
 mod tls;
 /// A user who may only read, on a Redis that also has other data.

@@ -57,7 +57,8 @@ impl Proxy {
     }
 
     /// Replaces each command `name` with `by` from now on. This simulates a proxy that answers some
-    /// commands itself, and keeps the replies in order.
+    /// commands itself, and keeps the replies in order. `name` may list several commands, as in
+    /// `CLUSTER NODES|HELLO`.
     pub(crate) fn replace(&self, name: &str, by: &[&str]) {
         self.state.replace(name, redis::Cmd::new().arg(by).get_packed_command());
     }
@@ -65,6 +66,11 @@ impl Proxy {
     /// Answers the command `name` with the error `message` from now on.
     pub(crate) fn refuse(&self, name: &str, message: &str) {
         self.replace(name, &["EVAL", "return redis.error_reply(ARGV[1])", "0", message]);
+    }
+
+    /// Forwards all commands unchanged again.
+    pub(crate) fn restore(&self) {
+        self.replace("", &[]);
     }
 
     /// The traffic so far.

@@ -230,7 +230,8 @@ impl Connection {
         let mut whole = Vec::new();
         while let Some(length) = resp::length_of_command(&partial) {
             let command: Vec<u8> = partial.drain(..length).collect();
-            whole.extend_from_slice(if resp::is_called(&command, name) { by } else { &command });
+            let is_replaced = name.split('|').any(|name| resp::is_called(&command, name));
+            whole.extend_from_slice(if is_replaced { by } else { &command });
         }
         whole
     }

@@ -10,10 +10,15 @@ pub(crate) fn length_of_command(bytes: &[u8]) -> Option<usize> {
     (at <= bytes.len()).then_some(at)
 }
 
-/// Whether the whole command `bytes` is called `name`.
+/// Whether the whole command `bytes` is called `name`, which may include its first argument.
 pub(crate) fn is_called(bytes: &[u8], name: &str) -> bool {
-    let first = number_line(bytes, 0).and_then(|(_, at)| number_line(bytes, at));
-    first.is_some_and(|(length, at)| bytes[at..at + length].eq_ignore_ascii_case(name.as_bytes()))
+    let Some((_, mut next)) = number_line(bytes, 0) else { return false };
+    name.splitn(2, ' ').all(|word| {
+        number_line(bytes, next).is_some_and(|(length, at)| {
+            next = at + length + 2;
+            bytes[at..at + length].eq_ignore_ascii_case(word.as_bytes())
+        })
+    })
 }
 
 /// The number on the line at `from` (after its type byte), and where the next line starts.
