@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use percent_encoding::NON_ALPHANUMERIC;
 
-use crate::support::jobs::{KEY, sh};
-use crate::support::{Run, Server};
+use crate::support::jobs::{Gate, KEY, sh};
+use crate::support::wait::SOON;
+use crate::support::{Proxy, Run, Server, wait_until};
 
 const PASSWORD: &str = "S3cret";
 
@@ -192,5 +193,51 @@ fn white_space_around_a_password_is_left_out_only_if_redis_refuses_it() {
         assert_eq!(log.is_empty(), !is_refused_once, "{saved:?}");
         let keyspace: String = server.redis.query(&["INFO", "keyspace"]);
         assert_eq!(keyspace.contains("db2:"), status == 0, "{keyspace}");
+    }
+}
+
+/// The errors are those of Amazon's, Google's and Upstash's services.
+#[test]
+fn a_login_is_retried_only_while_the_login_service_is_unavailable() {
+    let server = Server::start();
+    server.redis.send(&["ACL", "SETUSER", "jobs", "on", ">pw", "> pw", "~*", "+@all"]);
+    server.redis.send(&["ACL", "SETUSER", "default", "resetkeys"]);
+    let proxy = Proxy::on_port(&server);
+    let refuse_two_logins = |error| {
+        let logins = || String::from_utf8_lossy(&proxy.seen().requests).matches("\nAUTH\r").count();
+        proxy.refuse("AUTH", error);
+        let before = logins();
+        move || wait_until(error, SOON, || logins() > before + 2)
+    };
+    for (error, password, database) in [
+        ("ERR IAM Authentication service is not available", "pw", 0),
+        ("ERR (ERR_IAM_EXHAUSTED) Memorystore IAM authentication backend quota exceeded", "pw", 1),
+        ("ERR_IAM_OTHER Memorystore IAM authentication backend error", "%20pw", 0),
+        ("ERR max concurrent connections exceeded", "pw", 0),
+    ] {
+        let url =
+            format!("{}/{database}", proxy.url().replace("//", &format!("//jobs:{password}@")));
+        let gate = Gate::new(&server);
+        let await_retries = refuse_two_logins(error);
+        let script = format!("echo $$; {}", gate.wait());
+        let mut run = sh(&server, &["-w", "60s", "--url", &url], &script).spawn();
+        await_retries();
+        proxy.restore();
+        run.job();
+        // The release must log in again.
+        let await_retries = refuse_two_logins(error);
+        server.redis.send(&["CLIENT", "KILL", "USER", "jobs"]);
+        gate.open();
+        await_retries();
+        proxy.restore();
+        run.finish().any_output().expect_status(0);
+        sh(&server, &["-n", "--url", &url], "true").finish().expect_status(0);
+    }
+    let url = format!("{}/1", proxy.url().replace("//", "//jobs:pw@"));
+    for (command, error) in
+        [("AUTH", "ERR IAM token has expired"), ("SELECT", "ERR this service is not available")]
+    {
+        proxy.refuse(command, error);
+        sh(&server, &["-w", "60s", "--url", &url], "true").finish().any_output().expect_status(77);
     }
 }
