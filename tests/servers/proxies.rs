@@ -5,9 +5,10 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use super::faults::refused;
+use crate::support::cluster::Cluster;
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::wait::{SOON, stays};
-use crate::support::{Mode, Proxy, Server, wait_until};
+use crate::support::{Mode, Proxy, Run, Server, wait_until};
 
 /// The errors for a refused command from Envoy, Codis, Predixy, Redis Cluster Proxy, Tair (two) and
 /// Redis (two). `{}` stands for the command's name.
@@ -87,4 +88,49 @@ fn a_lock_is_restored_behind_a_proxy_that_was_down_and_hangs_up_on_cluster_nodes
     let _holder = holding(&servers[0], &["--url", &urls, "--no-trace", "--ttl", "8s"]);
     proxy.set(Mode::Pass);
     wait_until("the lock is restored", SOON, || servers[2].redis.exists(KEY));
+}
+
+#[test]
+fn a_user_with_few_keys_stops_and_pauses_behind_a_proxy_that_hangs_up_on_cluster_nodes() {
+    for keys in [&["~job", "~job:wake"][..], &["~job"]] {
+        let server = Server::start();
+        server.redis.send(&[&["ACL", "SETUSER", "few", "on", ">pw", "+@all"], keys].concat());
+        let proxy = Proxy::on_port(&server);
+        proxy.replace("CLUSTER", &["POST"]);
+        let url = proxy.url().replace("//", "//few:pw@");
+        let _holder = holding(&server, &[]);
+        for subcommand in ["stop", "pause"] {
+            let call = Run::without_url([subcommand, "--url", &url, "--wait", "10s", KEY]);
+            call.finish().any_output().expect_status(0);
+        }
+        sh(&server, &["-n"], "true").finish().any_output().expect_status(75);
+    }
+}
+
+#[test]
+fn a_hang_up_on_cluster_nodes_does_not_hide_a_cluster() {
+    let cluster = Cluster::start(1);
+    cluster.send_to_all("CONFIG SET cluster-node-timeout 120000");
+    let proxy = Proxy::on_port(&cluster.servers[0]);
+    proxy.replace("CLUSTER", &["POST"]);
+    cluster.servers[3].pause();
+    let run = Run::without_url(["--url", proxy.url(), "-w", "2s", "-k", "{b}job", "echo", "ran"]);
+    run.finish().any_output().stdout("").expect_status(69);
+    assert!(cluster.servers[0].redis.calls("wait") > 0);
+}
+
+#[test]
+fn a_cluster_that_forbids_cluster_nodes_in_scripts_is_asked_again_after_a_reset() {
+    let cluster = Cluster::start(1);
+    let proxy = Proxy::on_port(&cluster.servers[0]);
+    let script = "EVAL return redis.pcall('CLUSTER','NODES')";
+    proxy.refuse(script, "ERR This Redis command is not allowed from script");
+    proxy.set(Mode::DropReplies);
+    let args =
+        ["--url", proxy.url(), "-w", "60s", "--command-timeout", "30s", "-k", "{b}job", "true"];
+    let mut run = Run::without_url(args).spawn();
+    wait_until("the lock is taken", SOON, || cluster.servers[0].redis.exists("{b}job"));
+    proxy.set(Mode::Pass);
+    run.finish().any_output().expect_status(0);
+    assert!(cluster.servers[0].redis.calls("wait") > 0);
 }

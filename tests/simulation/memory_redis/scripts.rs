@@ -29,7 +29,9 @@ impl Scripts {
         lua.load(REDIS).call::<()>(pcall)?;
         let mut compiled = BTreeMap::new();
         let texts = SCRIPTS.iter().map(|(name, script)| (*name, script.text));
-        for (name, text) in texts.chain([("cluster_probe", "return 1")]) {
+        for (name, text) in
+            texts.chain([("cluster_nodes", "return redis.pcall('CLUSTER','NODES')")])
+        {
             compiled.insert(text, (name, lua.load(text).set_name(name).into_function()?));
         }
         Ok(Self { lua, compiled })
