@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::healthy_job::HealthyJob;
 use crate::support::cluster::Cluster;
-use crate::support::jobs::KEY;
+use crate::support::jobs::{Gate, KEY};
 use crate::support::server::has;
 use crate::support::wait::SOON;
 use crate::support::{Run, Server, wait_until};
@@ -70,5 +70,34 @@ fn a_running_job_survives_a_long_sync_of_its_only_replica() {
     master.redis.send(&["CLIENT", "KILL", "TYPE", "normal"]);
     job.run.keeps_running(Duration::from_secs(11));
     job.assert_survives(master);
+    assert!(is_loading(&cluster.servers[3]));
+}
+
+#[test]
+fn steps_join_a_held_lock_while_the_only_replica_loads() {
+    if !has("tell a replica's offset") {
+        return;
+    }
+    let mut cluster = Cluster::start(0);
+    cluster.add_master();
+    let call = |args: &[&str]| Run::without_url(args).env("REDLOCK_RUN_URL", cluster.url(0));
+    let acquired = call(&["acquire", "--ttl", "1h", KEY]).finish();
+    let token = acquired.stdout_text().trim_end().to_owned();
+    acquired.any_output().expect_status(0);
+    let gate = Gate::new(&cluster.servers[0]);
+    let nested = format!("echo $$; {}; redlock-run -n --shared -k {{job}}s true", gate.wait());
+    let mut reader = call(&["--shared", "-k", "{job}s", "-c", &nested]).spawn();
+    reader.job();
+    begin_slow_sync(&cluster);
+    // A nested reader takes a share of its own, which is a new lock.
+    gate.open();
+    let nested = format!("redlock-run -n -k {KEY} echo ran");
+    for options in
+        [&["-c", &nested][..], &["--shared", "echo", "ran"], &["--newest=1", "echo", "ran"]]
+    {
+        let step = call(&[&["--token", &token, "-k", KEY], options].concat());
+        step.finish().any_output().stdout("ran\n").expect_status(0);
+    }
+    reader.finish().any_output().stderr_contains("full sync").expect_status(69);
     assert!(is_loading(&cluster.servers[3]));
 }
