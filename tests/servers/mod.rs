@@ -16,6 +16,8 @@ mod cluster_addresses;
 mod faults;
 /// Hints that grant no more ACL permissions than a command needs.
 mod least_permissions;
+/// Timeouts while the network drops packets.
+mod lost_packets;
 /// Passwords.
 mod passwords;
 /// Proxies that support only some commands.
