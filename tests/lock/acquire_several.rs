@@ -368,3 +368,32 @@ fn a_distant_node_is_waited_for_if_another_refuses_requests() {
     servers[1].redis.send(&["REPLICAOF", "127.0.0.1", &free_port().to_string()]);
     acquire_beside_a_distant_node(&servers, "a b:slot:1");
 }
+
+/// Over a unix socket, a server that resumes after we have exited reads only the first 16 KiB. Slots
+/// need no lookup, which would fill those before the first lock is requested.
+#[test]
+fn a_failed_acquire_leaves_no_key_on_a_hung_node() {
+    // The wait outlasts the connection on which `a` was requested.
+    for wait in ["--nonblock", "--wait=3s"] {
+        let servers = [(); 3].map(|()| Server::start());
+        let urls = servers.each_ref().map(Server::url).join(" ");
+        let acquire = |args: &[&str]| {
+            Run::without_url([&["acquire", "--url", &urls, "--ttl", "1h"], args].concat()).finish()
+        };
+        let hung = &servers[2];
+        acquire(&["b"]).any_output().expect_status(0);
+        let await_requests = || {
+            wait_until("the server has read all connections", SOON, || {
+                hung.redis.query::<String>(&["CLIENT", "LIST"]).lines().count() == 1
+            });
+        };
+        await_requests();
+        hung.redis.send(&["FLUSHALL"]);
+        hung.pause();
+        acquire(&[wait, "a:slot:1", "b:slot:1"]).any_output().expect_status(75);
+        hung.resume();
+        await_requests();
+        assert!(hung.redis.exists("a:fence"), "{wait}: the server never had the lock");
+        assert_eq!(["a", "b"].map(|key| hung.redis.exists(key)), [false; 2], "{wait}");
+    }
+}
