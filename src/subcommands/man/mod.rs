@@ -20,7 +20,8 @@ const CLOSING_SECTIONS: &[(&str, &str)] = &[
     ("BUGS", include_str!("bugs.txt")),
     (
         "SEE ALSO",
-        "flock(1), timeout(1), env(1), redis-cli(1), signal(7), https://redis.io/docs/latest/develop/use/patterns/distributed-locks/",
+        "flock(1), timeout(1), env(1), redis-cli(1), signal(7), \
+         https://redis.io/docs/latest/develop/use/patterns/distributed-locks/",
     ),
 ];
 
