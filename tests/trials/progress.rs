@@ -34,6 +34,7 @@ const WATCH_CLOSELY_BELOW: i64 = 250;
 
 /// What has happened in a trial. The verdict depends on this and on the process tree.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Progress {
     /// When the first step was executed.
     pub(crate) injected_at: Option<Moment>,
