@@ -10,6 +10,8 @@
 use super::sys;
 use crate::escape::quote;
 use crate::stderr::describe_io_error;
+use crate::threads::spawn_with_signals_blocked;
+use log::debug;
 use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit};
 use std::ffi::OsStr;
@@ -17,7 +19,12 @@ use std::fs::{self, File};
 use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::time::Duration;
 use std::{fmt, io};
+
+/// How long a run waits, or its job runs, before the program is locked. Short runs skip that work.
+pub const MEMORY_LOCK_DELAY: Duration = Duration::from_millis(100);
 
 /// This program's file, even if it has been replaced or deleted since it started.
 const OWN_PROGRAM: &str = "/proc/self/exe";
@@ -45,6 +52,21 @@ struct Mapping<'a> {
     path: &'a Path,
     offset: i64,
     length: NonZeroUsize,
+}
+
+/// Starts to lock the program, unless that has already happened. Locking blocks while storage is
+/// slow or hung, so it gets a thread. That thread is never joined, and the wrapper's exit ends it.
+pub fn lock_program_in_background() {
+    static STARTED: Once = Once::new();
+    let lock = || {
+        let residency = lock_program_in_memory();
+        debug!("{residency}");
+    };
+    STARTED.call_once(|| {
+        if let Err(error) = spawn_with_signals_blocked("memory lock", lock) {
+            debug!("cannot start a thread to lock memory: {}", describe_io_error(&error));
+        }
+    });
 }
 
 /// Locks as much as `RLIMIT_MEMLOCK` allows, until this process exits.

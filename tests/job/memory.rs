@@ -101,6 +101,23 @@ fn the_program_is_locked_even_if_mlock_is_fatal() {
     }
 }
 
+/// If the program's mount hangs during the wait, it is too late to lock anything when the job starts.
+#[test]
+fn a_waiting_run_locks_the_program_and_does_so_only_once() {
+    if !may_lock_the_program() {
+        return;
+    }
+    let (server, dir) = (Server::start(), JobDir::new());
+    server.redis.send(&["SET", KEY, "another client"]);
+    let mut run = run_after("exec", &server, &dir, &["--key", KEY, "-c", SLEEPS]).spawn();
+    await_locking(&dir);
+    assert_all_files_are_locked(&run);
+    server.redis.send(&["DEL", KEY]);
+    assert_eq!(locked_kib(run.job().pid), 0);
+    wait_for("the job has run for 100 ms", SOON, || server.redis.get("job:runs"));
+    assert_all_files_are_locked(&run);
+}
+
 /// An upgrade replaces the program while runs are waiting for their locks.
 #[test]
 fn a_program_that_was_deleted_during_the_wait_is_locked() {

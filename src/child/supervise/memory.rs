@@ -2,21 +2,14 @@
 
 use super::Job;
 use crate::child::parent::JobParent;
-use crate::child::{process, resident};
+use crate::child::process;
+use crate::child::resident::{MEMORY_LOCK_DELAY, lock_program_in_background};
 use crate::clock::BootTime;
-use crate::stderr::describe_io_error;
-use crate::threads::spawn_with_signals_blocked;
-use log::debug;
-use std::time::Duration;
-
-/// How long a job runs before we protect ourselves from it. The delay lets short runs skip that
-/// work.
-const PROTECTION_DELAY: Duration = Duration::from_millis(100);
 
 impl Job {
     /// Call this only once the job's process exists, because it must not inherit our OOM score.
     pub(super) fn schedule_memory_protection(&mut self) {
-        self.protect_memory_at = BootTime::now() + PROTECTION_DELAY;
+        self.protect_memory_at = BootTime::now() + MEMORY_LOCK_DELAY;
     }
 
     /// Lowers our OOM scores and locks the program in memory, once the delay has passed. Returns
@@ -31,17 +24,5 @@ impl Job {
             lock_program_in_background();
         }
         self.protect_memory_at
-    }
-}
-
-/// Locking blocks while storage is slow or hung, so it gets a thread. That thread is never joined,
-/// and the wrapper's exit ends it.
-fn lock_program_in_background() {
-    let lock = || {
-        let residency = resident::lock_program_in_memory();
-        debug!("{residency}");
-    };
-    if let Err(error) = spawn_with_signals_blocked("memory lock", lock) {
-        debug!("cannot start a thread to lock memory: {}", describe_io_error(&error));
     }
 }
