@@ -8,7 +8,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, stalls, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 11] = [
+const RELEASES: [&str; 12] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
@@ -21,6 +21,8 @@ const RELEASES: [&str; 11] = [
     // This also stands for 1.6.0 (c887958), which stores the same.
     include_str!("../fixtures/stored-84564a6a"),
     include_str!("../fixtures/stored-c40dea1b"),
+    // A commit between 1.7.0 and 1.8.0, and the first to store the field `rerun`.
+    include_str!("../fixtures/stored-0676d34e"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
@@ -129,6 +131,7 @@ fn a_run_record_of_an_older_version_is_shown_and_then_replaced() {
         ("signal", "died of SIGSEGV, "),
         ("lost", "lost its lock, "),
         ("killed", "redlock-run was killed, "),
+        ("rerun", "ok, "),
     ];
     for (case, text) in endings {
         for (key, value) in stored(case) {
