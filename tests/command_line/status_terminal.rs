@@ -246,7 +246,7 @@ exit 3  today 03:00  41s   root@web2
             "report",
             &["report: overdue\n", "Next: was due today 09:00\n", "no end  began today 09:00"],
         ),
-        ("sync", &["sync: paused until 14:00\n", "Holder: root@ops, today 11:59\n"]),
+        ("sync", &["sync: paused until 14:00\n", "Holder: root@ops, since today 11:59\n"]),
         ("export", &["stopped (died of SIGTERM)"]),
     ] {
         let shown = SampleJobs::new().shown(80, &format!("redlock-run status {key}"));

@@ -220,7 +220,7 @@ fn a_wrong_expression_or_zone_is_refused_before_redis_is_asked() {
         ("0 0 31 2 *", 64, "never occurs"),
         ("@nightly", 64, "not one of @hourly"),
         ("@reboot", 64, "use --standby for a daemon, or a plain lock"),
-        ("0~30 3 * * *", 64, "the minute is invalid"),
+        ("0~30 3 * * *", 64, "the minute cannot be random"),
         ("0 24 * * *", 64, "the hour is invalid"),
         ("0 0 L * *", 64, "the day of the month is invalid"),
         ("0 0 * * 5#2", 64, "the day of the week is invalid"),
