@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long to retry moving one lock while Redis is unavailable.
 const SWAP_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waiting for a node that hangs may use up this fraction of the locks' TTL.
+/// All waits for nodes that lag behind may together use up this fraction of the locks' TTL.
 const TTL_SHARE_FOR_LAGGING_NODE: u32 = 10;
 
 pub(super) struct TokenChange {
@@ -36,15 +36,24 @@ impl TokenChange {
         locks: &[(&Key, HeldLock)],
         interrupt: &mut dyn Interrupt,
     ) -> Result<(), (usize, Fault)> {
+        let expires_at = BootTime::now() + self.ttl;
+        let last = locks.len() - 1;
         let mut lagging = Vec::new();
         for (at, (key, held)) in locks.iter().enumerate() {
             let moved = self.move_on_majority(nodes, key, held, interrupt);
             lagging.push(moved.map_err(|fault| (at, fault))?);
         }
+        let until = BootTime::now() + self.ttl / TTL_SHARE_FOR_LAGGING_NODE;
         for index in 0..nodes.count() {
             let missed = locks.iter().zip(&lagging).filter(|(_, nodes)| nodes.contains(&index));
-            self.catch_up(nodes, index, missed.map(|(lock, _)| lock), interrupt)
-                .map_err(|interrupted| (locks.len() - 1, interrupted.into()))?;
+            self.catch_up(nodes, index, missed.map(|(lock, _)| lock), until, interrupt)
+                .map_err(|interrupted| (last, interrupted.into()))?;
+        }
+        if BootTime::now() >= expires_at {
+            return Err((
+                last,
+                faults::lock_vanished_fault(&nodes.describe_addresses(), locks[0].0),
+            ));
         }
         Ok(())
     }
@@ -74,20 +83,20 @@ impl TokenChange {
         lagging.ok_or_else(|| faults::lock_vanished_fault(&nodes.describe_addresses(), key))
     }
 
-    /// Moves `locks` on the node at `index`, until a request fails. A distant node may still have
-    /// been connecting when the majority granted a lock. No renewal would restore the lock there,
-    /// so that is done here.
+    /// Moves `locks` on the node at `index`, until a request fails or `until` has passed.
+    /// A distant node may still have been connecting when the majority granted a lock. No renewal
+    /// would restore the lock there, so that is done here.
     fn catch_up<'a>(
         &self,
         nodes: &mut Nodes,
         index: usize,
         locks: impl Iterator<Item = &'a (&'a Key, HeldLock)>,
+        until: BootTime,
         interrupt: &mut dyn Interrupt,
     ) -> Result<(), Interrupted> {
-        let limit = || BootTime::now() + self.ttl / TTL_SHARE_FOR_LAGGING_NODE;
-        for (key, held) in locks {
+        for (key, held) in locks.take_while(|_| BootTime::now() < until) {
             let swap = self.swap(key, held);
-            let mut moved = nodes.ask_one_node(index, &swap, limit(), interrupt)?;
+            let mut moved = nodes.ask_one_node(index, &swap, until, interrupt)?;
             if moved == Ok(false) {
                 let repair = RepairLockRequest {
                     key,
@@ -99,8 +108,8 @@ impl TokenChange {
                     newest: None,
                 };
                 // The node has just answered, so the swap follows on the same connection.
-                let _ = nodes.start_round_on_nodes(repair, limit(), |other| other == index);
-                moved = nodes.ask_one_node(index, &swap, limit(), interrupt)?;
+                let _ = nodes.start_round_on_nodes(repair, until, |other| other == index);
+                moved = nodes.ask_one_node(index, &swap, until, interrupt)?;
             }
             if moved.is_err() {
                 break;

@@ -362,6 +362,19 @@ fn a_distant_node_gets_each_lock_too() {
 }
 
 #[test]
+fn a_distant_node_does_not_use_up_the_ttl_of_many_locks() {
+    let servers = [(); 3].map(|()| Server::start());
+    let distant = Proxy::on_port(&servers[2]);
+    distant.set(Mode::Delay(Duration::from_millis(300)));
+    let urls = format!("{} {} {}/1", servers[0].url(), servers[1].url(), distant.url());
+    let keys: Vec<_> = (0..40).map(|number| format!("k{number}")).collect();
+    let line = format!("acquire --command-timeout 5s -w 20s --ttl 10s {}", keys.join(" "));
+    let acquire = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls).finish();
+    acquire.any_output().expect_status(0);
+    assert!(keys.iter().all(|key| servers[0].redis.exists(key)));
+}
+
+#[test]
 fn a_distant_node_is_waited_for_if_another_refuses_requests() {
     let servers = [(); 3].map(|()| Server::start());
     servers[1].redis.send(&["CONFIG", "SET", "replica-serve-stale-data", "no"]);
