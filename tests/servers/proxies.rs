@@ -104,6 +104,28 @@ fn a_user_with_few_keys_stops_and_pauses_behind_a_proxy_that_hangs_up_on_cluster
             call.finish().any_output().expect_status(0);
         }
         sh(&server, &["-n"], "true").finish().any_output().expect_status(75);
+        for line in [&["resume"][..], &["pause", "--wait", "0"]] {
+            Run::without_url([line, &["--url", &url, KEY]].concat())
+                .finish()
+                .any_output()
+                .expect_status(0);
+        }
+    }
+}
+
+#[test]
+fn stop_and_pause_work_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
+    let server = Server::start();
+    let proxy = Proxy::on_port(&server);
+    proxy.replace("CLUSTER", &["POST"]);
+    let script = "EVAL return redis.pcall('CLUSTER','NODES')";
+    proxy.refuse(script, "ERR This Redis command is not allowed from script");
+    server.redis.send(&["ACL", "SETUSER", "few", "on", ">pw", "+@all", "~job"]);
+    let url = proxy.url().replace("//", "//few:pw@");
+    let _holder = holding(&server, &[]);
+    for subcommand in ["stop", "pause"] {
+        let call = Run::without_url([subcommand, "--url", &url, "--wait", "10s", KEY]);
+        call.finish().any_output().expect_status(0);
     }
 }
 
