@@ -55,10 +55,14 @@ struct Mapping<'a> {
 }
 
 /// Starts to lock the program, unless that has already happened. Locking blocks while storage is
-/// slow or hung, so it gets a thread. That thread is never joined, and the wrapper's exit ends it.
+/// slow or hung, so it gets a thread, which is never joined.
 pub fn lock_program_in_background() {
     static STARTED: Once = Once::new();
     let lock = || {
+        // A thread that waits for FUSE survives even KILL. It must not keep the channel to the guard
+        // open, or the guard would miss the wrapper's death.
+        // SAFETY: this thread uses only the files that it opens, and the debug log only queues.
+        unsafe { sys::leave_descriptor_table() };
         let residency = lock_program_in_memory();
         debug!("{residency}");
     };
