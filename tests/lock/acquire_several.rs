@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
+use crate::support::far::Far;
 use crate::support::jobs::{KEY, SLEEPS};
 use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays};
@@ -364,11 +365,10 @@ fn a_distant_node_gets_each_lock_too() {
 #[test]
 fn a_distant_node_does_not_use_up_the_ttl_of_many_locks() {
     let servers = [(); 3].map(|()| Server::start());
-    let distant = Proxy::on_port(&servers[2]);
-    distant.set(Mode::Delay(Duration::from_millis(300)));
-    let urls = format!("{} {} {}/1", servers[0].url(), servers[1].url(), distant.url());
-    let keys: Vec<_> = (0..40).map(|number| format!("k{number}")).collect();
-    let line = format!("acquire --command-timeout 5s -w 20s --ttl 10s {}", keys.join(" "));
+    let distant = Far::with_delay(&servers[2].socket(), Duration::from_millis(700));
+    let urls = format!("{} {} {}", servers[0].url(), servers[1].url(), distant.url());
+    let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
+    let line = format!("acquire -w 20s --ttl 10s {}", keys.join(" "));
     let acquire = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls).finish();
     acquire.any_output().expect_status(0);
     assert!(keys.iter().all(|key| servers[0].redis.exists(key)));

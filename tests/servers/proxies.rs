@@ -117,9 +117,9 @@ fn a_user_with_few_keys_stops_and_pauses_behind_a_proxy_that_hangs_up_on_cluster
 fn stop_and_pause_work_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
     let server = Server::start();
     let proxy = Proxy::on_port(&server);
-    proxy.replace("CLUSTER", &["POST"]);
     let script = "EVAL return redis.pcall('CLUSTER','NODES')";
     proxy.refuse(script, "ERR This Redis command is not allowed from script");
+    proxy.also_replace("CLUSTER", &["POST"]);
     server.redis.send(&["ACL", "SETUSER", "few", "on", ">pw", "+@all", "~job"]);
     let url = proxy.url().replace("//", "//few:pw@");
     let _holder = holding(&server, &[]);

@@ -42,17 +42,26 @@ impl Far {
     /// Listens beside each socket. Requests that go to several of the `servers` at once are one
     /// round trip.
     pub(crate) fn from_all(servers: &[impl AsRef<Path>]) -> Self {
-        Self::serve(servers, |server| {
+        Self::serve(servers, ROUND_TRIP, |server| {
             SockAddr::unix(server.with_file_name("far.sock")).expect("a short path")
         })
     }
 
     /// Like [`Self::from_all`], on loopback ports.
     pub(crate) fn on_ports(servers: &[impl AsRef<Path>]) -> Self {
-        Self::serve(servers, |_| SocketAddr::from(([127, 0, 0, 1], 0)).into())
+        Self::serve(servers, ROUND_TRIP, |_| SocketAddr::from(([127, 0, 0, 1], 0)).into())
     }
 
-    fn serve(servers: &[impl AsRef<Path>], address_for: fn(&Path) -> SockAddr) -> Self {
+    /// Listens on a loopback port, and adds `delay` to each round trip.
+    pub(crate) fn with_delay(server: &Path, delay: Duration) -> Self {
+        Self::serve(&[server], delay, |_| SocketAddr::from(([127, 0, 0, 1], 0)).into())
+    }
+
+    fn serve(
+        servers: &[impl AsRef<Path>],
+        delay: Duration,
+        address_for: fn(&Path) -> SockAddr,
+    ) -> Self {
         let trips = Arc::<Trips>::default();
         let listen = |server: &Path| {
             let (address, server) =
@@ -64,7 +73,7 @@ impl Far {
                 for (client, _) in std::iter::repeat_with(|| listener.accept()).flatten() {
                     let onward = socket_for(&server);
                     if onward.connect(&server).is_ok() {
-                        connect(client, onward, Arc::clone(&trips));
+                        connect(client, onward, delay, Arc::clone(&trips));
                     }
                 }
             });
@@ -107,7 +116,7 @@ fn socket_for(address: &SockAddr) -> Socket {
     Socket::new(address.domain(), Type::STREAM, None).expect("a socket")
 }
 
-fn connect(mut client: Socket, mut server: Socket, trips: Arc<Trips>) {
+fn connect(mut client: Socket, mut server: Socket, delay: Duration, trips: Arc<Trips>) {
     // A unix socket has no such delay.
     let _ = client.set_tcp_nodelay(true);
     let [mut from_client, mut from_server] =
@@ -131,7 +140,7 @@ fn connect(mut client: Socket, mut server: Socket, trips: Arc<Trips>) {
         let mut buffer = vec![0; 1 << 20];
         while let Ok(length @ 1..) = from_server.read(&mut buffer) {
             let _ = sender.send((
-                Instant::now() + ROUND_TRIP,
+                Instant::now() + delay,
                 asked.load(SeqCst),
                 buffer[..length].to_vec(),
             ));

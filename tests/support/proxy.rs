@@ -63,6 +63,11 @@ impl Proxy {
         self.state.replace(name, redis::Cmd::new().arg(by).get_packed_command());
     }
 
+    /// Like [`Self::replace`], but keeps the earlier replacements.
+    pub(crate) fn also_replace(&self, name: &str, by: &[&str]) {
+        self.state.also_replace(name, redis::Cmd::new().arg(by).get_packed_command());
+    }
+
     /// Answers the command `name` with the error `message` from now on.
     pub(crate) fn refuse(&self, name: &str, message: &str) {
         self.replace(name, &["EVAL", "return redis.error_reply(ARGV[1])", "0", message]);

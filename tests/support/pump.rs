@@ -57,7 +57,7 @@ pub(crate) struct Seen {
 pub(super) struct ProxyState {
     phase: Mutex<Arc<Phase>>,
     /// A command's name, and what the server gets in its place.
-    replaced: Mutex<Option<(String, Vec<u8>)>>,
+    replaced: Mutex<Vec<(String, Vec<u8>)>>,
     seen: Mutex<Seen>,
 }
 
@@ -98,7 +98,11 @@ impl ProxyState {
     }
 
     pub(super) fn replace(&self, name: &str, by: Vec<u8>) {
-        *self.replaced.lock().expect("not poisoned") = Some((name.into(), by));
+        *self.replaced.lock().expect("not poisoned") = vec![(name.into(), by)];
+    }
+
+    pub(super) fn also_replace(&self, name: &str, by: Vec<u8>) {
+        self.replaced.lock().expect("not poisoned").push((name.into(), by));
     }
 
     pub(super) fn seen(&self) -> Seen {
@@ -216,22 +220,23 @@ impl Connection {
             _ => {}
         }
         let mut server = server;
-        match &*self.state.replaced.lock().expect("not poisoned") {
-            Some((name, by)) => server.write_all(&self.with_replaced(bytes, name, by)),
-            None => server.write_all(bytes),
+        match self.state.replaced.lock().expect("not poisoned").as_slice() {
+            [] => server.write_all(bytes),
+            rules => server.write_all(&self.with_replaced(bytes, rules)),
         }
     }
 
-    /// Buffers `bytes` and returns the complete commands, with each command `name` replaced by
-    /// `by`.
-    fn with_replaced(&self, bytes: &[u8], name: &str, by: &[u8]) -> Vec<u8> {
+    /// Buffers `bytes` and returns the complete commands, with the replacements that `rules` name.
+    fn with_replaced(&self, bytes: &[u8], rules: &[(String, Vec<u8>)]) -> Vec<u8> {
         let mut partial = self.partial.lock().expect("not poisoned");
         partial.extend_from_slice(bytes);
         let mut whole = Vec::new();
         while let Some(length) = resp::length_of_command(&partial) {
             let command: Vec<u8> = partial.drain(..length).collect();
-            let is_replaced = name.split('|').any(|name| resp::is_called(&command, name));
-            whole.extend_from_slice(if is_replaced { by } else { &command });
+            let applies =
+                |names: &str| names.split('|').any(|name| resp::is_called(&command, name));
+            let rule = rules.iter().find(|(names, _)| applies(names));
+            whole.extend_from_slice(rule.map_or(&command, |(_, by)| by));
         }
         whole
     }
