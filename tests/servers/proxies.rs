@@ -122,10 +122,24 @@ fn stop_and_pause_work_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts()
     proxy.also_replace("CLUSTER", &["POST"]);
     server.redis.send(&["ACL", "SETUSER", "few", "on", ">pw", "+@all", "~job"]);
     let url = proxy.url().replace("//", "//few:pw@");
-    let _holder = holding(&server, &[]);
-    for subcommand in ["stop", "pause"] {
-        let call = Run::without_url([subcommand, "--url", &url, "--wait", "10s", KEY]);
-        call.finish().any_output().expect_status(0);
+    let mut holder = holding(&server, &[]);
+    let call = |line: &[&str]| Run::without_url([line, &["--url", &url, KEY]].concat()).finish();
+    call(&["stop", "--wait", "10s"]).any_output().expect_status(0);
+    holder.finish().any_output().expect_signal(Signal::SIGTERM);
+    call(&["pause", "--wait", "0"]).any_output().expect_status(0);
+}
+
+/// The hang-ups may be an outage, so they must not turn off the replicas' confirmation of a job.
+#[test]
+fn no_job_starts_while_nothing_tells_whether_the_server_is_a_cluster() {
+    let server = Server::start();
+    let proxy = Proxy::on_port(&server);
+    let script = "EVAL return redis.pcall('CLUSTER','NODES')";
+    proxy.refuse(script, "ERR This Redis command is not allowed from script");
+    proxy.also_replace("CLUSTER", &["POST"]);
+    for line in ["-w 2s -k {a}job echo ran", "acquire -w 2s --ttl 1m {b}job"] {
+        let call = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", proxy.url());
+        call.finish().any_output().stdout("").expect_status(69);
     }
 }
 
