@@ -113,13 +113,38 @@ fn a_user_with_few_keys_stops_and_pauses_behind_a_proxy_that_hangs_up_on_cluster
     }
 }
 
-#[test]
-fn stop_and_pause_work_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
-    let server = Server::start();
-    let proxy = Proxy::on_port(&server);
+/// Behaves like twemproxy in front of Kvrocks: hangs up on the command, and forbids it in scripts.
+fn proxy_without_cluster_nodes(server: &Server) -> Proxy {
+    let proxy = Proxy::on_port(server);
     let script = "EVAL return redis.pcall('CLUSTER','NODES')";
     proxy.refuse(script, "ERR This Redis command is not allowed from script");
     proxy.also_replace("CLUSTER", &["POST"]);
+    proxy
+}
+
+/// The keys of these calls lie in one hash slot, so their success does not rule out a cluster.
+fn assert_hash_tags_work(proxy: &Proxy, wait: &str) {
+    for line in [
+        format!("{wait} -k {{a}}job true"),
+        format!("acquire {wait} --ttl 1m {{b}}job"),
+        "pause --wait 0 {a}job".to_owned(),
+        "resume {a}job".to_owned(),
+    ] {
+        let call = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", proxy.url());
+        call.finish().any_output().expect_status(0);
+    }
+}
+
+#[test]
+fn a_hash_tag_works_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
+    let server = Server::start();
+    assert_hash_tags_work(&proxy_without_cluster_nodes(&server), "-w 10s");
+}
+
+#[test]
+fn stop_and_pause_work_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
+    let server = Server::start();
+    let proxy = proxy_without_cluster_nodes(&server);
     server.redis.send(&["ACL", "SETUSER", "few", "on", ">pw", "+@all", "~job"]);
     let url = proxy.url().replace("//", "//few:pw@");
     let mut holder = holding(&server, &[]);
@@ -133,12 +158,20 @@ fn stop_and_pause_work_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts()
 #[test]
 fn no_job_starts_while_nothing_tells_whether_the_server_is_a_cluster() {
     let server = Server::start();
-    let proxy = Proxy::on_port(&server);
-    let script = "EVAL return redis.pcall('CLUSTER','NODES')";
-    proxy.refuse(script, "ERR This Redis command is not allowed from script");
-    proxy.also_replace("CLUSTER", &["POST"]);
-    for line in ["-w 2s -k {a}job echo ran", "acquire -w 2s --ttl 1m {b}job"] {
-        let call = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", proxy.url());
+    let proxy = proxy_without_cluster_nodes(&server);
+    server.redis.send(&["ACL", "SETUSER", "few", "on", ">pw", "+@all", "~*job*"]);
+    assert_no_job_starts(&proxy.url().replace("//", "//few:pw@"));
+}
+
+#[test]
+fn no_job_starts_in_a_cluster_that_cannot_list_its_replicas() {
+    let cluster = Cluster::start(1);
+    assert_no_job_starts(proxy_without_cluster_nodes(&cluster.servers[0]).url());
+}
+
+fn assert_no_job_starts(url: &str) {
+    for line in ["-w 2s -k {b}job echo ran", "acquire -w 2s --ttl 1m {b}job2"] {
+        let call = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", url);
         call.finish().any_output().stdout("").expect_status(69);
     }
 }
