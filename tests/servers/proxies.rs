@@ -141,6 +141,15 @@ fn a_hash_tag_works_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
     assert_hash_tags_work(&proxy_without_cluster_nodes(&server), "-w 10s");
 }
 
+/// Envoy routes commands by their key, so `CLUSTER NODES` needs a catch-all route.
+#[test]
+fn a_hash_tag_works_if_the_proxy_has_no_route_for_cluster_nodes() {
+    let server = Server::start();
+    let proxy = Proxy::on_port(&server);
+    proxy.refuse("CLUSTER", "no upstream host");
+    assert_hash_tags_work(&proxy, "-n");
+}
+
 #[test]
 fn stop_and_pause_work_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
     let server = Server::start();

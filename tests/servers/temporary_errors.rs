@@ -19,7 +19,7 @@ use crate::support::server::has;
 use crate::support::wait::SOON;
 use crate::support::{Proxy, Run, Server, wait_until};
 
-const ERRORS: [&str; 7] = [
+const ERRORS: [&str; 8] = [
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
     "LOADING Redis is loading the dataset in memory",
     "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
@@ -27,6 +27,8 @@ const ERRORS: [&str; 7] = [
     "TRYAGAIN Multiple keys request during rehashing of slot",
     "OOM command not allowed when used memory > 'maxmemory'.",
     "ERR max number of clients reached",
+    // From twemproxy, if its server dies during a request.
+    "ERR unknown",
 ];
 
 /// A name whose side keys share its hash slot, which belongs to the first master of a cluster.
