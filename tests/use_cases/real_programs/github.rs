@@ -150,7 +150,7 @@ fn a_question_in_a_step_ends_and_its_hint_works() {
     wait_until("the pipeline ends", SLOWLY, || runner.status().is_some());
     let outcome = runner.finish().any_output();
     let log = pipeline::output(&runner);
-    for part in ["no answer within 30s", "exit code 79", "lock 'staging' is released"] {
+    for part in ["no answer within 30s", "exit code 79", "released lock 'staging'"] {
         outcome.check(log.contains(part), part);
     }
     outcome.expect_status(0);
