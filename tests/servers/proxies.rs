@@ -138,7 +138,11 @@ fn assert_hash_tags_work(proxy: &Proxy, wait: &str) {
 #[test]
 fn a_hash_tag_works_if_cluster_nodes_is_refused_by_the_proxy_and_in_scripts() {
     let server = Server::start();
-    assert_hash_tags_work(&proxy_without_cluster_nodes(&server), "-w 10s");
+    let proxy = proxy_without_cluster_nodes(&server);
+    assert_hash_tags_work(&proxy, "-w 10s");
+    // A proxy routes a script by its first key, and its other servers may be down.
+    let probe = "return 1\r\n$1\r\n3\r\n$6\r\n{a}job";
+    assert!(String::from_utf8_lossy(&proxy.seen().requests).contains(probe));
 }
 
 /// Envoy routes commands by their key, so `CLUSTER NODES` needs a catch-all route.
