@@ -13,6 +13,10 @@ const REDIS: &str = "
       return reply
     end";
 
+/// The scripts with which the client detects a cluster.
+const CLIENT_SCRIPTS: [(&str, &str); 2] =
+    [("cluster_nodes", "return redis.pcall('CLUSTER','NODES')"), ("cluster_probe", "return 1")];
+
 pub(crate) struct Scripts {
     lua: Lua,
     /// The name and the code of each script, by its text.
@@ -29,9 +33,7 @@ impl Scripts {
         lua.load(REDIS).call::<()>(pcall)?;
         let mut compiled = BTreeMap::new();
         let texts = SCRIPTS.iter().map(|(name, script)| (*name, script.text));
-        for (name, text) in
-            texts.chain([("cluster_nodes", "return redis.pcall('CLUSTER','NODES')")])
-        {
+        for (name, text) in texts.chain(CLIENT_SCRIPTS) {
             compiled.insert(text, (name, lua.load(text).set_name(name).into_function()?));
         }
         Ok(Self { lua, compiled })
