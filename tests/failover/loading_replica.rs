@@ -8,7 +8,7 @@ use crate::support::cluster::Cluster;
 use crate::support::jobs::{Gate, KEY};
 use crate::support::server::has;
 use crate::support::wait::SOON;
-use crate::support::{Run, Server, wait_until};
+use crate::support::{Run, Server, stalls, wait_until};
 
 fn is_loading(replica: &Server) -> bool {
     replica.redis.query::<String>(&["INFO", "persistence"]).contains("\nloading:1")
@@ -39,6 +39,14 @@ fn a_lock_is_not_granted_twice_if_the_master_dies_while_its_only_replica_loads()
     if !has("tell a replica's offset") {
         return;
     }
+    // The error describes only the last attempt, which a stall can turn into a timeout.
+    stalls::until_conclusive(|| {
+        refusal_before_the_master_dies().contains("did not confirm").then_some(())
+    });
+}
+
+/// Asserts that the lock is granted only after the failover. Returns the error from before it.
+fn refusal_before_the_master_dies() -> String {
     let mut cluster = Cluster::start(0);
     cluster.add_master();
     let master = cluster.initial_master_of(KEY);
@@ -52,7 +60,9 @@ fn a_lock_is_not_granted_twice_if_the_master_dies_while_its_only_replica_loads()
     cluster.servers[master].kill();
     cluster.servers[3].redis.send(&["CONFIG", "SET", "key-load-delay", "0"]);
     acquire("40s").any_output().expect_status(0);
-    first.stderr_contains("did not confirm").expect_status(69);
+    let refusal = first.stderr_text();
+    first.any_output().stdout("").expect_status(69);
+    refusal
 }
 
 #[test]
