@@ -15,6 +15,8 @@ mod healthy_job;
 mod hidden_cluster;
 /// Replicas that are slow, or join later.
 mod lagging_replicas;
+/// A lock that no replica confirms is undone before the call exits.
+mod leftovers;
 /// A cluster's only replica loads a full sync.
 mod loading_replica;
 /// `SENTINEL FAILOVER` to a replica that most Sentinels list as down.

@@ -10,7 +10,9 @@ use redlock_run::clock::BootTime;
 use socket2::{Domain, SockFilter, Socket, Type};
 
 use crate::support::jobs::KEY;
-use crate::support::wait::stays;
+use crate::support::sentinels::{MASTER, Sentinel, at};
+use crate::support::server::free_port;
+use crate::support::wait::{SOON, stays};
 use crate::support::{Run, Server, stalls, wait_until};
 
 fn server_with_short_backlog() -> Server {
@@ -34,6 +36,47 @@ fn the_first_connection_gets_the_whole_connect_timeout() {
     stays("it connects", Duration::from_millis(3500), || status.status().is_none());
     server.resume();
     status.finish().any_output().expect_status(0);
+}
+
+/// Starts a Sentinel that takes `master` for healthy throughout the test.
+fn sentinel_of(master: &Server) -> Sentinel {
+    let settings = format!(
+        "bind 127.0.0.1\nsentinel monitor {MASTER} 127.0.0.1 {} 1\n\
+         sentinel down-after-milliseconds {MASTER} 600000\n",
+        master.port()
+    );
+    let sentinel = Sentinel::start(master.dir(), ("127.0.0.1", free_port()), &settings, None);
+    wait_until("the Sentinel knows the master", SOON, || sentinel.knows(0, 1));
+    sentinel
+}
+
+#[test]
+fn a_long_connect_timeout_does_not_hide_a_failover_from_a_call_that_retries() {
+    let (old, new) = (server_with_short_backlog(), Server::start_on_port(&[]));
+    let sentinel = sentinel_of(&old);
+    let _backlog = drop_syns(&old);
+    let call = |line: &str| at(&sentinel.address(), &line.split(' ').collect::<Vec<_>>()).spawn();
+    let mut pause = call("pause -w 50s --connect-timeout 10m other");
+    let mut run = call("-v -w 50s --connect-timeout 10m -k job true");
+    run.wait_for_stderr("trying again");
+    let mut switch = redis::pipe();
+    switch.cmd("SENTINEL").arg(&["REMOVE", MASTER]);
+    switch.cmd("SENTINEL").arg(&["MONITOR", MASTER, "127.0.0.1", &new.port().to_string(), "1"]);
+    switch.exec(&mut sentinel.redis.connect().expect("a connection")).expect("a new master");
+    run.finish().any_output().expect_status(0);
+    pause.finish().any_output().expect_status(0);
+}
+
+#[test]
+fn with_sentinel_a_call_that_does_not_retry_gets_the_whole_connect_timeout() {
+    let master = server_with_short_backlog();
+    let sentinel = sentinel_of(&master);
+    let _backlog = drop_syns(&master);
+    let args = ["-n", "--connect-timeout", "30s", "-k", KEY, "true"];
+    let mut run = at(&sentinel.address(), &args).spawn();
+    run.keeps_running(Duration::from_millis(3500));
+    master.resume();
+    run.finish().expect_status(0);
 }
 
 #[test]

@@ -29,6 +29,8 @@ pub(crate) enum Mode {
     /// Requests are executed, but replies are dropped. Connections that lost a reply are closed at
     /// the next mode change.
     DropReplies,
+    /// Requests are executed, but each batch of replies is replaced by this one line.
+    ReplaceReplies(&'static str),
     /// Requests are executed, but replies are held back until the next mode change.
     HoldReplies,
     /// Replies come one byte at a time, this far apart.
@@ -251,6 +253,7 @@ impl Connection {
                 phase.wait_for_end(None);
                 Err(io::ErrorKind::ConnectionReset.into())
             }
+            Some(Mode::ReplaceReplies(line)) => client.write_all(format!("{line}\r\n").as_bytes()),
             Some(Mode::Trickle(interval)) => trickle(client, bytes, &phase, interval),
             Some(Mode::Delay(length)) => {
                 phase.wait_for_end(Some(length));

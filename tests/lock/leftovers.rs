@@ -1,0 +1,204 @@
+//! If Redis can be reached, a call that fails leaves no lock. Otherwise `acquire` prints a command
+//! that frees the lock.
+
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal::{SIGHUP, SIGTERM};
+use redlock_run::protocol::SCRIPTS;
+
+use crate::support::jobs::{Gate, KEY, holding, sh};
+use crate::support::wait::SOON;
+use crate::support::{Mode, Outcome, Proxy, Run, Running, Server, stalls, wait_until};
+
+const PROXY_TIMEOUT: &str = "-ERR Connection timed out";
+
+/// A Redis behind a proxy.
+struct Link {
+    proxy: Proxy,
+    server: Server,
+}
+
+impl Link {
+    fn new() -> Self {
+        let server = Server::start();
+        Self { proxy: Proxy::on_port(&server), server }
+    }
+
+    fn call(&self, line: &str) -> Run {
+        Run::on(&self.server, line.split(' ')).env("REDLOCK_RUN_URL", self.proxy.url())
+    }
+
+    /// Starts a call, and returns once Redis has granted its lock. The reply never arrives.
+    fn lose_grant(&self, line: &str) -> Running {
+        self.proxy.set(Mode::DropReplies);
+        let call = self.call(line).spawn();
+        wait_until("the lock is granted", SOON, || self.server.redis.exists(KEY));
+        call
+    }
+
+    /// Resets all connections, and waits until the call has made further attempts.
+    fn go_down(&self) {
+        self.proxy.set(Mode::Reset);
+        wait_until("the call has retried", SOON, || self.proxy.seen().connections >= 5);
+    }
+
+    /// Pastes the command that `outcome` recommends, and asserts that it frees `keys`.
+    #[track_caller]
+    fn assert_hint_frees(&self, outcome: &Outcome, keys: &[&str]) {
+        let stderr = outcome.stderr_text();
+        let hint = stderr.lines().find_map(|line| line.split_once(" once Redis answers: "));
+        outcome.check(hint.is_some() && stderr.contains(" may stay until "), "a warning");
+        assert!(keys.iter().all(|key| self.server.redis.exists(key)));
+        let paste = Run::of("sh", ["-c", hint.expect("a hint").1]);
+        let pasted = paste.env("REDLOCK_RUN_URL", self.server.url()).finish();
+        pasted.check(!keys.iter().any(|key| self.server.redis.exists(key)), "no lock");
+    }
+}
+
+#[test]
+fn acquire_names_the_token_of_the_attempt_that_has_the_lock_rather_than_the_last() {
+    stalls::until_conclusive(|| {
+        let link = Link::new();
+        let mut call = link.lose_grant("acquire -w 3s --command-timeout 30s --ttl 1h job");
+        link.proxy.set(Mode::Reset);
+        if call.started().elapsed() > Duration::from_secs(2) {
+            return None;
+        }
+        let outcome = call.finish();
+        link.assert_hint_frees(&outcome, &[KEY]);
+        outcome.any_output().expect_status(69);
+        Some(())
+    });
+}
+
+#[test]
+fn acquire_names_its_lock_after_a_signal() {
+    let link = Link::new();
+    let mut call = link.lose_grant("acquire -w 10m --command-timeout 30s --ttl 1h job");
+    link.go_down();
+    call.signal(SIGTERM);
+    let outcome = call.finish();
+    link.assert_hint_frees(&outcome, &[KEY]);
+    outcome.any_output().expect_signal(SIGTERM);
+}
+
+#[test]
+fn acquire_names_each_of_several_locks_with_its_own_token() {
+    let link = Link::new();
+    let _holder = holding(&link.server, &["--ttl", "10m"]);
+    let mut call = link.call("acquire -w 10m --ttl 1h a b job").spawn();
+    call.wait_for_stderr("waiting: ");
+    link.proxy.set(Mode::Reset);
+    call.signal(SIGTERM);
+    let outcome = call.finish();
+    link.assert_hint_frees(&outcome, &["a", "b"]);
+    assert!(link.server.redis.exists(KEY), "the hint has freed another holder's lock");
+    outcome.any_output().expect_signal(SIGTERM);
+}
+
+#[test]
+fn acquire_repeats_its_undo_until_redis_is_back() {
+    stalls::until_conclusive(|| {
+        let link = Link::new();
+        let mut call = link.lose_grant("acquire -w 10m --command-timeout 30s --ttl 1h job");
+        link.go_down();
+        let signalled = Instant::now();
+        call.signal(SIGTERM);
+        // Longer than a single undo takes.
+        std::thread::sleep(Duration::from_millis(500));
+        link.proxy.set(Mode::Pass);
+        let is_in_time = signalled.elapsed() < Duration::from_secs(1);
+        let outcome = call.finish();
+        (is_in_time && stalls::longest_since(signalled) < Duration::from_millis(500)).then(|| {
+            outcome.check(!link.server.redis.exists(KEY), "no lock");
+            outcome.expect_signal(SIGTERM);
+        })
+    });
+}
+
+#[test]
+fn a_second_signal_ends_the_repeated_undo() {
+    let link = Link::new();
+    let mut call = link.lose_grant("acquire -w 10m --command-timeout 30s --ttl 1h job");
+    link.go_down();
+    let signalled = Instant::now();
+    // Two different signals cannot merge.
+    call.signal(SIGHUP);
+    call.signal(SIGTERM);
+    let outcome = call.finish();
+    stalls::assert_within("the clean-up", signalled, Duration::from_millis(1500));
+    outcome.stderr_contains("may stay until").expect_signal(SIGHUP);
+}
+
+#[test]
+fn a_run_names_its_lock_only_with_verbose() {
+    for (option, is_named) in [("-v", true), ("-x", false)] {
+        let link = Link::new();
+        let mut run = link.lose_grant(&format!("{option} -n --command-timeout 30s -k job true"));
+        link.proxy.set(Mode::Reset);
+        let outcome = run.finish();
+        let warning = "lock 'job' may stay until it expires";
+        outcome.check(outcome.stderr_text().contains(warning) == is_named, option);
+        outcome.stderr_contains("was not run").expect_status(69);
+    }
+}
+
+#[test]
+fn an_attempt_is_undone_if_a_proxy_reports_a_timeout() {
+    for line in ["-n --ttl 1h -k job true", "acquire -n --ttl 1h job"] {
+        let link = Link::new();
+        link.proxy.set(Mode::ReplaceReplies(PROXY_TIMEOUT));
+        link.call(line).finish().stderr_contains("Connection timed out").expect_status(69);
+        assert!(link.server.redis.exists("job:fence"), "the lock was never granted");
+        wait_until("the lock is gone", SOON, || !link.server.redis.exists(KEY));
+    }
+}
+
+#[test]
+fn a_proxy_that_reports_a_timeout_does_not_hide_a_lost_lock() {
+    let link = Link::new();
+    let gate = Gate::new(&link.server);
+    let options = ["--url", link.proxy.url(), "--no-trace", "--ttl", "10m"];
+    let mut run = sh(&link.server, &options, &format!("echo $$; {}", gate.wait())).spawn();
+    run.job();
+    link.proxy.refuse("EVAL", &PROXY_TIMEOUT[1..]);
+    link.server.redis.send(&["DEL", KEY]);
+    gate.open();
+    wait_until("a release has failed", SOON, || {
+        String::from_utf8_lossy(&link.proxy.seen().requests).contains("\n--release")
+    });
+    link.proxy.restore();
+    run.finish().any_output().expect_status(79);
+}
+
+#[test]
+fn a_run_that_is_blocked_by_its_own_attempt_reports_the_fault_that_left_it() {
+    let (_, undo) = SCRIPTS.iter().find(|(name, _)| *name == "undo").expect("the script");
+    let link = Link::new();
+    link.proxy.refuse(&format!("EVAL {}", undo.text), "ERR not now");
+    let mut run = link.lose_grant("-w 3s --command-timeout 30s -k job true");
+    link.proxy.set(Mode::Reset);
+    wait_until("the run has reconnected", SOON, || link.proxy.seen().connections > 1);
+    link.proxy.set(Mode::Pass);
+    run.finish().stderr_contains("cannot reach Redis").expect_status(69);
+}
+
+#[test]
+fn a_server_with_too_many_clients_has_stored_nothing() {
+    let server = Server::start_on_port_with_password(&["--requirepass", "pw"], Some("pw"));
+    let mut only_client = server.redis.connect().expect("a connection");
+    redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut only_client).expect("a limit");
+    let acquire = Run::without_url(["acquire", "-n", "--ttl", "1h", "-u", &server.tcp_url(), KEY]);
+    let outcome = acquire.env("REDLOCK_RUN_PASSWORD", "pw").finish();
+    outcome.check(outcome.stderr_text().lines().count() == 1, "only the error");
+    outcome.stderr_contains("max number of clients").expect_status(69);
+}
+
+/// Cron would mail any output.
+#[test]
+fn a_busy_lock_behind_a_slow_link_stays_silent() {
+    let link = Link::new();
+    let _holder = holding(&link.server, &[]);
+    link.proxy.set(Mode::Delay(Duration::from_millis(280)));
+    link.call("-n -q -E 0 --command-timeout 30s -k job true").finish().expect_status(0);
+}
