@@ -12,6 +12,8 @@ mod check_honesty;
 mod cluster;
 /// Addresses that no longer belong to a cluster.
 mod cluster_addresses;
+/// Edits of the config file during a run.
+mod config_edits;
 /// A Redis that refuses or hangs.
 mod faults;
 /// Hints that grant no more ACL permissions than a command needs.

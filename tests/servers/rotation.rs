@@ -18,20 +18,20 @@ use crate::support::{Run, Running, Server, wait_until};
 const LEASE: &str = "3s";
 
 /// Replaces a file atomically, as tools that rotate secrets do.
-fn replace(file: &Path, text: &str) {
+pub(super) fn replace(file: &Path, text: &str) {
     let new = file.with_extension("new");
     fs::write(&new, text).expect("a file");
     fs::rename(new, file).expect("a rename within one directory");
 }
 
 /// Replaces the password of the user `runner`, and closes all connections.
-fn rotate(server: &Server, password: &str) {
+pub(super) fn rotate(server: &Server, password: &str) {
     let password = format!(">{password}");
     server.redis.send(&["ACL", "SETUSER", "runner", "on", "resetpass", &password, "~*", "+@all"]);
     disconnect_clients(server);
 }
 
-fn disconnect_clients(server: &Server) {
+pub(super) fn disconnect_clients(server: &Server) {
     server.redis.send(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
 }
 
