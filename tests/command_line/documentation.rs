@@ -5,6 +5,7 @@ mod crontabs;
 mod deployments;
 mod messages;
 mod moving;
+mod new_password;
 mod procedures;
 mod recipes;
 mod secure_setup;

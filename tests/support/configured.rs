@@ -43,9 +43,9 @@ impl ConfiguredServer {
 
     /// Shuts the server down as `systemctl stop` does.
     pub(crate) fn shut_down(&mut self) {
-        // There is no reply.
-        let _ = self.redis.try_query::<()>(&["SHUTDOWN"]);
         wait_until("the server has exited", SOON, || {
+            // There is no reply, unless a replica refuses because it is still writing its first AOF.
+            let _ = self.redis.try_query::<()>(&["SHUTDOWN"]);
             self.child.try_wait().expect("our child").is_some()
         });
     }
