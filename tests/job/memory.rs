@@ -138,7 +138,7 @@ fn a_program_that_was_deleted_during_the_wait_is_locked() {
 #[test]
 fn a_limit_of_zero_turns_locking_off_even_for_root() {
     let (server, dir) = (Server::start(), JobDir::new());
-    let run = run_after("ulimit -l 0; exec", &server, &dir, &["--key", KEY, "-c", SLEEPS]).spawn();
+    let run = run_after("ulimit -Sl 0; exec", &server, &dir, &["--key", KEY, "-c", SLEEPS]).spawn();
     let line = await_locking(&dir);
     assert_eq!(locked_kib(run.pid()), 0, "{line}");
 }
@@ -188,7 +188,7 @@ fn check_says_what_it_locked_on_one_ok_line_and_exits_0() {
         outcome.check(is_all_ok, "only ok lines");
         outcome.stdout_contains("\nok    memlock      locked ")
     };
-    for setup in ["ulimit -l 0; exec", low_limit()] {
+    for setup in ["ulimit -Sl 0; exec", low_limit()] {
         check(setup)
             .stdout_contains("can outlive its lock; use LimitMEMLOCK=")
             .stdout_contains("docker run --ulimit memlock=")

@@ -44,3 +44,5 @@ mod terminal;
 pub(crate) mod time_limit;
 /// The job cannot tell that it is wrapped.
 mod transparency;
+/// FUSE, emulators, and sandboxes that refuse a system call.
+mod unusual_hosts;

@@ -73,14 +73,18 @@ impl Run {
     }
 
     /// Makes clone3(2) fail, as Docker does before 20.10.10.
-    pub(crate) fn in_old_docker(mut self) -> Self {
-        forbid_call(&mut self.command, nix::libc::SYS_clone3);
-        self
+    pub(crate) fn in_old_docker(self) -> Self {
+        self.without_call(nix::libc::SYS_clone3)
     }
 
     /// Makes `pidfd_open` fail, as on an old kernel.
-    pub(crate) fn without_pidfds(mut self) -> Self {
-        forbid_call(&mut self.command, nix::libc::SYS_pidfd_open);
+    pub(crate) fn without_pidfds(self) -> Self {
+        self.without_call(nix::libc::SYS_pidfd_open)
+    }
+
+    /// Makes the system call `number` fail with EPERM.
+    pub(crate) fn without_call(mut self, number: nix::libc::c_long) -> Self {
+        forbid_call(&mut self.command, number);
         self
     }
 
