@@ -61,6 +61,29 @@ fn a_pause_warns_if_a_request_may_arrive_after_its_withdrawal() {
     assert_eq!(paused_locks(&server), [""; 0]);
 }
 
+/// Only a name with a hash tag makes the pause ask whether the server is a cluster.
+#[test]
+fn a_hang_up_causes_a_warning_unless_it_is_the_proxys_refusal_of_cluster_nodes() {
+    let server = Server::start();
+    Run::on(&server, ["acquire", "--ttl", "1h", "{a}job"]).finish().any_output().expect_status(0);
+    for refuses_the_command in [true, false] {
+        let proxy = Proxy::on_port(&server);
+        // Redis takes this word for an HTTP request, and closes the connection without a reply.
+        proxy.replace("CLUSTER", &["POST"]);
+        let args = ["pause", "-u", proxy.url(), "--command-timeout", "30s", "{a}job"];
+        let mut pause = Run::without_url(args).spawn();
+        pause.wait_for_stderr("waiting for");
+        if !refuses_the_command {
+            proxy.restore();
+        }
+        pause.signal(SIGTERM);
+        let outcome = pause.finish();
+        let has_warned = outcome.stderr_text().contains(WARNING);
+        outcome.check(has_warned != refuses_the_command, "a warning only after an outage");
+        outcome.stderr_contains("pause cancelled").expect_status(75);
+    }
+}
+
 #[test]
 fn a_pause_does_not_warn_of_a_request_that_was_answered_late() {
     let server = Server::start();
