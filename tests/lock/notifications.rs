@@ -197,6 +197,27 @@ fn a_job_survives_a_proxy_that_disconnects_on_hello() {
     proxy.replace("HELLO", &["QUIT"]);
     let run = sh(&server, &["-q", "--ttl", "6s"], "sleep 7").env("REDLOCK_RUN_URL", proxy.url());
     run.finish().expect_status(0);
+    let sent = String::from_utf8_lossy(&proxy.seen().requests).into_owned();
+    assert_eq!(sent.matches("\r\nHELLO\r\n").count(), 1, "each try costs a failed renewal");
+}
+
+/// While its server is down, a TCP proxy accepts connections and hangs up.
+#[test]
+fn a_run_subscribes_after_an_outage_that_covers_its_first_try() {
+    if !Flavour::Redis6_0.needed_to("notify clients") {
+        return;
+    }
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    // Redis takes this word for an HTTP request, and closes the connection without a reply.
+    proxy.replace("HELLO", &["POST"]);
+    let run = sh(&server, &["--no-trace", "--ttl", "15s"], SLEEPS);
+    let mut run = run.env("REDLOCK_RUN_URL", proxy.url()).spawn();
+    run.job();
+    proxy.also_replace("EVAL", &["POST"]);
+    wait_until("the retries fail too", SOON, || proxy.seen().connections > 3);
+    proxy.restore();
+    wait_until("the run has subscribed", SOON, || subscribers(&server) == 1);
 }
 
 #[test]
@@ -207,8 +228,8 @@ fn a_run_resubscribes_after_an_outage() {
     let server = Server::start();
     let proxy = Proxy::on_socket(&server);
     let _run = sh(&server, &["--ttl", "15s"], SLEEPS).env("REDLOCK_RUN_URL", proxy.url()).spawn();
-    // Wait for the second renewal: an outage during the first subscription looks like a proxy that
-    // cannot subscribe. The grant and the record of the start are scripts too.
+    // Wait for the second renewal, so that the subscription is known to work. The grant and the record
+    // of the start are scripts too.
     wait_until("the run has subscribed", SOON, || {
         subscribers(&server) == 1 && server.redis.calls("eval") >= 4
     });

@@ -5,7 +5,13 @@ pub(super) enum Subscription {
     NotRequested,
     /// Renewals subscribe, which has not worked yet.
     Trying,
-    /// The server left the first try unanswered, as some proxies do. No other try follows.
+    /// Such a try went unanswered, as with some proxies. The next request, which does not subscribe,
+    /// shows whether the server was down instead.
+    InDoubt,
+    /// That request failed too. The next try must wait until the server is back, or its failure could
+    /// be the outage's last one and look like a refusal.
+    InOutage,
+    /// That request succeeded. No other try follows.
     Unsupported,
     /// Renewals subscribe, which has worked before.
     Working,
@@ -30,12 +36,29 @@ impl Subscription {
         *self = if self.is_wanted() { Self::Working } else { Self::Suspended };
     }
 
+    /// Notes that a try to subscribe went unanswered.
     pub(super) const fn note_no_answer(&mut self) {
         *self = match *self {
-            Self::Trying => Self::Unsupported,
+            Self::Trying => Self::InDoubt,
             Self::Working => Self::Suspended,
             other => other,
         };
+    }
+
+    /// Notes that a request got a reply other than an error.
+    pub(super) const fn note_served_request(&mut self) {
+        *self = match *self {
+            Self::InDoubt => Self::Unsupported,
+            Self::InOutage => Self::NotRequested,
+            other => other,
+        };
+    }
+
+    /// Notes that a request failed for another reason than subscribing.
+    pub(super) const fn note_failed_request(&mut self) {
+        if let Self::InDoubt = self {
+            *self = Self::InOutage;
+        }
     }
 }
 
@@ -43,24 +66,33 @@ impl Subscription {
 mod tests {
     use super::Subscription;
 
-    /// `r` is a request to subscribe, `+` a success, and `-` a try without an answer.
+    /// `r` is a request to subscribe, `+` a success, and `-` a try without an answer. `s` and `f` are
+    /// other requests, which are served or fail.
     #[test]
-    fn only_a_subscription_that_has_worked_is_tried_again_after_no_answer() {
+    fn subscribing_ends_only_if_the_next_request_shows_that_the_server_was_up() {
         for (events, is_wanted) in [
             ("", false),
             ("r", true),
             ("rr", true),
             ("r-r", false),
+            ("r-sr", false),
+            ("r-sfsr", false),
+            ("r-fr", false),
+            ("r-frfr", false),
+            ("r-fsr", true),
+            ("r-fsr-sr", false),
             ("r+", true),
             ("r+-", false),
             ("r+-r", true),
-            ("r+-r-r", true),
+            ("r+-sr-sr", true),
         ] {
             let mut subscription = Subscription::NotRequested;
             for event in events.chars() {
                 match event {
                     'r' => subscription.request(),
                     '+' => subscription.note_success(),
+                    's' => subscription.note_served_request(),
+                    'f' => subscription.note_failed_request(),
                     _ => subscription.note_no_answer(),
                 }
             }
