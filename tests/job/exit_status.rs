@@ -161,3 +161,18 @@ fn a_busy_lock_is_distinguishable_from_a_job_that_exits_75() {
         .within(Duration::from_secs(5))
         .expect_status(9);
 }
+
+#[test]
+fn a_script_with_crlf_line_endings_exits_127_with_a_hint() {
+    let server = Server::start();
+    let script = server.dir().join("script");
+    let run = || Run::on(&server, ["--key".as_ref(), KEY.as_ref(), script.as_os_str()]).finish();
+    for line in ["#!/bin/sh", "#!/usr/bin/env sh"] {
+        write_executable(&script, &format!("{line}\r\ntrue\r\n"), 0o755);
+        let hint = "hint: the script has Windows (CRLF) line endings; convert it with dos2unix\n";
+        run().stderr_contains(hint).expect_status(127);
+        assert!(!server.redis.exists(KEY));
+    }
+    write_executable(&script, "#!/bin/sh\nexit 127\n", 0o755);
+    run().expect_status(127);
+}
