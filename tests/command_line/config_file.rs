@@ -180,3 +180,26 @@ fn check_does_not_warn_of_a_readable_config_file_that_it_does_not_use() {
         outcome.check(!outcome.stdout_text().contains("accessible to other users"), "no warning");
     }
 }
+
+#[test]
+fn check_names_a_repeated_setting_and_still_exits_0() {
+    let server = Server::start_with(&["--appendonly", "yes"]);
+    let file = server.dir().join("settings");
+    let check = |text: String| {
+        fs::write(&file, text).expect("a file");
+        let outcome = Run::without_url(["check"]).env("REDLOCK_RUN_CONFIG", &file).finish();
+        let printed = outcome.stdout_text().replace(&file.display().to_string(), "FILE");
+        outcome.any_output().expect_status(0);
+        printed.lines().filter(|line| line.contains("FILE")).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let url = format!("REDLOCK_RUN_URL={}\n", server.url());
+    assert_eq!(
+        check(format!("REDLOCK_RUN_URL={DEAD}\n{url}REDLOCK_RUN_TTL=1m\nREDLOCK_RUN_TTL=2m\n")),
+        [
+            "ok    config       FILE, line 2: REDLOCK_RUN_URL overrides an earlier line; \
+             to use several servers, put them on one line",
+            "ok    config       FILE, line 4: REDLOCK_RUN_TTL overrides an earlier line",
+        ]
+    );
+    assert_eq!(check(url), [""; 0]);
+}
