@@ -78,7 +78,7 @@ fn persistence_on_a_server_without_a_config_file() {
     let lines = text.lines().skip_while(|line| !line.starts_with("warn  persistence")).skip(1);
     let hints: Vec<_> = lines.map_while(|line| line.trim_start().strip_prefix("hint: ")).collect();
     let expected = [
-        "turn on AOF in the running server; if you start with redis.conf or the command line, Redis restarts empty or with stale data",
+        "turn on AOF in the running server first; enabling it only in redis.conf can lose your data at the next restart",
         "run CONFIG SET appendonly yes",
         "wait until INFO persistence shows aof_enabled:1 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 aof_last_bgrewrite_status:ok",
         "then run CONFIG REWRITE",

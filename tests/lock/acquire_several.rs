@@ -44,7 +44,7 @@ fn one_token_holds_all_locks_that_match_a_pattern() {
     assert_eq!(token.len(), 36, "{token}");
     outcome
         .any_output()
-        .stderr_contains("5 locks are held until ")
+        .stderr_contains("acquired 5 locks until ")
         .stderr_contains(
             "; patterns do not match jobs that have never run or that use --no-trace\n",
         )
@@ -134,7 +134,7 @@ fn pausing_needs_only_a_majority_of_the_nodes() {
     servers[2].kill();
     let outcome = run(&["acquire", "--ttl", "1h", "-w", "10s", "*"]);
     let token = outcome.stdout_text().trim_end().to_owned();
-    outcome.any_output().stderr_contains("2 locks are held").expect_status(0);
+    outcome.any_output().stderr_contains("acquired 2 locks").expect_status(0);
     run(&["-n", "--key", "a", "--", "true"]).any_output().expect_status(75);
     run(&["release", "--token", &token, "*"]).stderr_contains("released 2 locks").expect_status(0);
     run(&["-n", "--key", "a", "--", "true"]).expect_status(0);
@@ -223,7 +223,7 @@ fn a_lock_that_expires_during_the_wait_for_another_is_taken_again() {
     acquire.wait_for_stderr("waiting");
     wait_until("the first lock has expired", SOON, || !server.redis.exists("a"));
     server.redis.send(&["DEL", "b"]);
-    acquire.finish().any_output().stderr_contains("2 locks are held").expect_status(0);
+    acquire.finish().any_output().stderr_contains("acquired 2 locks").expect_status(0);
     assert!(server.redis.exists("a") && server.redis.exists("b"));
 }
 
@@ -306,7 +306,7 @@ fn a_hung_node_does_not_delay_each_of_many_locks() {
     let keys: Vec<_> = (0..101).map(|number| format!("job{number}")).collect();
     let args = ["acquire", "-n", "--ttl", "1h"].into_iter().chain(keys.iter().map(String::as_str));
     let outcome = Run::without_url(args).env("REDLOCK_RUN_URL", &urls).finish();
-    outcome.any_output().stderr_contains("101 locks are held").expect_status(0);
+    outcome.any_output().stderr_contains("acquired 101 locks").expect_status(0);
 }
 
 #[test]
