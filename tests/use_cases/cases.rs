@@ -14,7 +14,7 @@
 //! | openclaw/openclaw#24866: a missing command keeps the lock | `exit_status::a_command_that_does_not_exist_exits_127_without_locking` |
 //! | simstudioai/sim#6864: a lost reply leaves the lock held | `lost_replies::a_lock_whose_reply_was_lost_is_given_back` |
 //! | hashicorp/consul#9788: the job runs beyond the lease | `deadline::*` |
-//! | craftcms/cms#11658: the release hangs | `release::a_release_that_finds_redis_stopped_gives_up_soon_and_keeps_the_jobs_status` |
+//! | craftcms/cms#11658: the release hangs | `release::a_release_that_finds_redis_stopped_gives_up_after_15_seconds_and_keeps_the_jobs_status` |
 //! | linagora/cozy-stack#4911: one failed renewal is a lost lock | `renewal::one_failed_extension_is_repeated_until_it_succeeds` |
 //! | Azure/AzureCacheForRedis#17: idle connections are cut | `renewal::idle_connections_may_be_cut_between_extensions` |
 //! | mike-marcacci/node-redlock#296: the lease is counted from the first attempt | `wait::a_lease_counts_from_the_attempt_that_won_it` |
@@ -26,8 +26,8 @@
 //! | redis/redis#4561: LOADING | `refusals::*` |
 //! | redis/redis#8623: OOM | `faults::a_redis_that_is_out_of_memory_still_grants_the_lock`, `renewal::a_holder_goes_on_under_memory_pressure` |
 //! | mike-marcacci/node-redlock#107: the key holds another data type | `faults::a_list_at_the_key_exits_76_at_once_and_is_kept` |
-//! | laravel/horizon#1738, ShedLock#65: no expiry, sub-second leases | `acquire::a_lock_of_another_tool_is_busy_and_is_left_alone`, `errors::*` |
-//! | redis-rs#517 and others: special characters in passwords | `passwords::passwords_with_any_character_work`, `errors::an_invalid_url_exits_64_and_shows_no_password` |
+//! | laravel/horizon#1738, ShedLock#65: no expiry, sub-second leases | `free_lock::a_lock_of_another_tool_is_busy_and_is_left_alone`, and here |
+//! | redis-rs#517 and others: special characters in passwords | `passwords::passwords_with_any_character_work`, `bad_input::an_invalid_url_exits_64_and_shows_no_password` |
 //! | ioredis#1211, lettuce#1379: start-up commands need rights | `acl::the_rights_in_the_hint_are_enough_for_the_whole_life_of_a_lock` |
 //! | discourse/discourse#17886: a storm of polls | `contention::many_waiters_all_get_the_lock_without_flooding_redis` |
 //! | ClusterLabs/resource-agents#1400: passwords in logs | `output::no_message_shows_a_password` |

@@ -303,8 +303,8 @@ fn a_first_tick_whose_host_died_is_still_red_after_36_days() {
     fleet.is_red("last run no end");
 }
 
-/// The fencing counter has expired by then, and the record of a killed run used to take its number
-/// from there.
+/// The fencing counter has expired by then, so the record of a killed run cannot take its number from
+/// there.
 #[test]
 fn a_run_that_is_killed_after_more_than_a_week_is_reported() {
     let fleet = Fleet::new(1);
