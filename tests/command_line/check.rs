@@ -149,8 +149,9 @@ fn a_cluster_master_without_a_replica_is_reported() {
     let last = cluster.servers[2].port();
     outcome.stdout_contains(&format!("127.0.0.1:{last} has no replica")).expect_status(1);
     let (_cluster, outcome) = check(3);
-    outcome.check(!outcome.stdout_text().contains("replicas"), "no finding about replicas");
-    let _ = outcome.any_output();
+    outcome.check(!outcome.stdout_text().contains("has no replica"), "no master without a replica");
+    // The only warning left is that the servers do not keep their data.
+    outcome.stdout_contains("a lock was taken").stdout_contains("persistence").expect_status(1);
 }
 
 #[test]

@@ -145,12 +145,12 @@ fn verbose_shows_at_most_the_first_eight_characters_of_a_token() {
 #[test]
 fn errors_have_no_backtrace_even_with_rust_backtrace_set() {
     let server = Server::start();
-    let outcome = Run::on(&server, ["-n", "--key", KEY, "true"])
-        .env("REDLOCK_RUN_URL", "unix:///no/such/socket")
-        .env("RUST_BACKTRACE", "1")
-        .finish();
-    outcome.check(!outcome.stderr_text().contains("stack backtrace"), "no backtrace");
-    outcome.stderr_contains("redlock-run: ").expect_status(69);
+    // This error passes through anyhow, which records a backtrace.
+    let run = Run::of("sh", ["-c", "exec redlock-run acquire --ttl 1m job >/dev/full"]);
+    let outcome = run.env("REDLOCK_RUN_URL", server.url()).env("RUST_BACKTRACE", "1").finish();
+    let whole = "redlock-run: cannot write to standard output: no space left on device\n\
+                 redlock-run:   hint: free space on the disk\n";
+    outcome.stderr(whole).expect_status(71);
 }
 
 /// ClusterLabs/resource-agents#1400 and others: passwords in logs and cron mails.

@@ -102,9 +102,11 @@ fn an_old_request_to_stop_on_one_server_does_not_end_a_later_step() {
     let before = renewals();
     wait_until("it has renewed twice", SOON, || renewals() > before + 1 || step.status().is_some());
     assert_eq!(step.stderr_so_far(), "");
-    let status = nodes.run(&["status", KEY]).finish();
-    status.check(!status.stdout_text().contains("stop"), "no word of a stop");
-    status.stdout_contains("held").expect_status(0);
+    let status = nodes.run(&["status", "--json", KEY]).finish();
+    status
+        .stdout_contains(r#""state":"held""#)
+        .stdout_contains(r#""stopping":false"#)
+        .expect_status(0);
 }
 
 #[test]

@@ -221,10 +221,17 @@ fn a_python_program_that_exits_while_it_waits_does_not_hang() {
     let_finish(&reader, [holder]);
 
     // A program that gets the lock ends its run in order.
-    let lines = format!("{python} program.py && redlock-run status --history --json job");
-    let outcome = reader.run(&lines).stdout_contains("working under the lock");
-    outcome.check(!outcome.stdout_text().contains("interrupted"), "no interrupted run");
-    outcome.any_output().expect_status(0);
+    let was_interrupted = || {
+        let history = reader.run("redlock-run status --history --json job").stdout_text();
+        history.lines().next().expect("a run").contains(r#""cause":"signal""#)
+    };
+    let mut interrupted = reader.shell("exec redlock-run -k job -c 'echo $$; exec nap 60'").spawn();
+    interrupted.job();
+    interrupted.signal(SIGTERM);
+    interrupted.finish().any_output().expect_signal(SIGTERM);
+    assert!(was_interrupted());
+    reader.run(&format!("{python} program.py")).stdout("working under the lock\n").expect_status(0);
+    assert!(!was_interrupted());
 }
 
 /// A script that wraps itself as the manual says, and then runs `lines`.
