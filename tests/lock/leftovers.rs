@@ -116,6 +116,42 @@ fn acquire_repeats_its_undo_until_redis_is_back() {
     });
 }
 
+/// The attempt that gets the lock is neither among the first ones nor the last.
+#[test]
+fn acquire_finds_its_lock_among_more_attempts_than_it_remembers() {
+    stalls::until_conclusive(|| {
+        let link = Link::new();
+        let attempts =
+            || String::from_utf8_lossy(&link.proxy.seen().requests).matches("\n--acquire").count();
+        let hang_up_until = |count| {
+            // Redis takes this word for an HTTP request, and closes the connection without a reply.
+            link.proxy.replace("EVAL", &["POST"]);
+            link.proxy.set(Mode::Pass);
+            wait_until("the call has retried", SOON, || attempts() >= count);
+        };
+        hang_up_until(0);
+        let mut call = link.call("acquire -w 10m --command-timeout 30s --ttl 1h job").spawn();
+        hang_up_until(8);
+        link.proxy.set(Mode::DropReplies);
+        link.proxy.restore();
+        wait_until("the lock is granted", SOON, || link.server.redis.exists(KEY));
+        let granted = attempts();
+        link.proxy.replace("EVAL", &["POST"]);
+        link.proxy.set(Mode::Reset);
+        let connections = link.proxy.seen().connections;
+        wait_until("the call reconnects", SOON, || link.proxy.seen().connections > connections);
+        hang_up_until(granted + 2);
+        let signalled = Instant::now();
+        call.signal(SIGTERM);
+        link.proxy.restore();
+        let outcome = call.finish();
+        (stalls::longest_since(signalled) < Duration::from_millis(500)).then(|| {
+            outcome.check(!link.server.redis.exists(KEY), "no lock");
+            outcome.expect_signal(SIGTERM);
+        })
+    });
+}
+
 #[test]
 fn a_second_signal_ends_the_repeated_undo() {
     let link = Link::new();

@@ -5,11 +5,12 @@ use super::attempt::UndoScope;
 use super::leftovers::Leftover;
 use crate::client::{Answers, Fault, FaultKind, Interrupt, Interrupted, NoInterrupt, Nodes};
 use crate::clock::BootTime;
+use crate::lock::inspect::inspect;
 use crate::lock::release::MIN_RELEASE_RETRY_WINDOW;
 use crate::lock::retry::retry_on_temporary_fault;
 use crate::lock::round::too_few_answers_fault;
-use crate::protocol::ReleaseRequest;
-use crate::stored::Token;
+use crate::protocol::{LockMode, ReleaseRequest};
+use crate::stored::{Token, parse_holder_token};
 use std::time::Duration;
 
 /// How long to wait for Redis to confirm a clean-up, such as undoing an attempt or leaving the wait
@@ -50,6 +51,15 @@ impl Acquisition<'_> {
         self.leftovers.add(Leftover { slot: self.attempt.slot, token });
     }
 
+    /// Notes that a majority has shown `holders` at `slot`. Those that are our own attempts become
+    /// leftovers, if they have been dropped.
+    pub(super) fn note_holders(&mut self, slot: usize, holders: &[Token]) {
+        self.leftovers.note_holders(slot, holders);
+        for token in holders.iter().filter(|token| self.unconfirmed_attempts.contains(**token)) {
+            self.leftovers.add(Leftover { slot, token: *token });
+        }
+    }
+
     /// Cleans up when the run gives up on the lock: undoes each attempt that may hold it, and leaves
     /// the wait queue.
     pub fn abandon_and_clean_up(&mut self) {
@@ -75,7 +85,10 @@ impl Acquisition<'_> {
     fn undo_leftovers(&mut self, limit: BootTime, interrupt: &mut dyn Interrupt) {
         let is_patient = self.options.holder.lasts.is_some() || self.nodes.can_fail_over();
         let until = if is_patient { BootTime::now() + MIN_RELEASE_RETRY_WINDOW } else { limit };
-        for leftover @ Leftover { slot, token } in Vec::from_iter(self.leftovers.iter()) {
+        if is_patient && self.look_for_dropped_leftover(until, interrupt).is_err() {
+            return;
+        }
+        for leftover @ Leftover { slot, token } in self.leftovers.iter().collect::<Vec<_>>() {
             let undo = ReleaseRequest::undo(&self.options.slots[slot], &self.options.mode, token);
             let undone = retry_on_temporary_fault(until, interrupt, |interrupt| {
                 execute_on_majority(self.nodes, &undo, until, interrupt)
@@ -86,6 +99,30 @@ impl Acquisition<'_> {
                 Err(_) => {}
             }
         }
+    }
+
+    /// If there were too many leftovers to remember, asks Redis which of them holds the slot.
+    fn look_for_dropped_leftover(
+        &mut self,
+        until: BootTime,
+        interrupt: &mut dyn Interrupt,
+    ) -> Result<(), Interrupted> {
+        let (Some(slot), LockMode::Exclusive) =
+            (self.leftovers.slot_of_dropped, &self.options.mode)
+        else {
+            return Ok(());
+        };
+        let key = &self.options.slots[slot];
+        match retry_on_temporary_fault(until, interrupt, |interrupt| {
+            inspect(self.nodes, key, &[], until, interrupt)
+        }) {
+            Ok(found) => {
+                self.note_holders(slot, parse_holder_token(&found.occupancy.value).as_slice());
+            }
+            Err(fault) if fault.kind == FaultKind::Interrupted => return Err(Interrupted),
+            Err(_) => {}
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The warning about locks that a failed `acquire` could not release.
 
 use crate::key::Key;
+use crate::lock::MAX_LEFTOVERS;
 use crate::messages::{format_token_expiry, key_as_shell_argument};
 use crate::stderr::{Message, say};
 use crate::stored::Token;
@@ -40,7 +41,20 @@ impl UnreleasedLocks {
         }
         let fact = format!("{locks} may stay until {}", format_token_expiry(last_to_expire));
         let hint = format!("to free {them} once Redis answers: {}", self.release_commands(names));
-        say(&Message::new(fact).hint(hint));
+        let mut message = Message::new(fact).hint(hint);
+        if self.may_lack_tokens() {
+            let pid = std::process::id();
+            message = message.hint(format!(
+                "if redlock-run status then shows pid {pid} as a holder, use release --force"
+            ));
+        }
+        say(&message);
+    }
+
+    /// Whether a lock has had more attempts than an acquisition remembers.
+    fn may_lack_tokens(&self) -> bool {
+        let mut locks = self.with_own_tokens.chunk_by(|(one, _), (other, _)| one == other);
+        locks.any(|attempts| attempts.len() >= MAX_LEFTOVERS)
     }
 
     fn locks(&self) -> impl Iterator<Item = (&Key, Token)> {
