@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nix::libc::{SYS_pidfd_open, SYS_pidfd_send_signal, SYS_prctl};
+use nix::libc::{self, SYS_pidfd_open, SYS_pidfd_send_signal, SYS_prctl};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP, SIGTERM};
 
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::pty::Pty;
 use crate::support::scratch::program;
 use crate::support::wait::{SOON, stays};
-use crate::support::{JobDir, Run, Server, container, skip, tools, wait_until};
+use crate::support::{JobDir, Outcome, Run, Server, container, skip, tools, wait_until};
 
 /// Starts a thread before `main`, with all signals blocked, as qemu-user does.
 const STARTS_A_THREAD: &str = "
@@ -45,22 +45,43 @@ fn library(dir: &JobDir, source: &str) -> Option<PathBuf> {
     Some(dir.path().join("library.so"))
 }
 
+/// Runs `redlock-run ARGS` from a FUSE mount, as the first process of a container. The mount ends with
+/// that container.
+fn from_fuse(args: &[&str]) -> Option<Outcome> {
+    container::possible().then(|| tools::find("bindfs"))??;
+    let (server, dir) = (Server::start_with(&["--appendonly", "yes"]), JobDir::new());
+    let script =
+        r#"mkdir mount && bindfs "${0%/*}" mount || exit 100; exec mount/redlock-run "$@""#;
+    let run = container::init(&server, &[&["sh", "-c", script, program()], args].concat());
+    let outcome = run.env("REDLOCK_RUN_DEBUG_LOG", "log").in_dir(dir.path()).finish();
+    if outcome.code() == Some(100) {
+        skip("FUSE cannot be mounted here");
+        return None;
+    }
+    Some(outcome)
+}
+
 #[test]
 fn a_program_on_fuse_is_not_locked_in_memory() {
-    if !container::possible() || tools::find("bindfs").is_none() {
-        return;
-    }
-    let (server, dir) = (Server::start_with(&["--appendonly", "yes"]), JobDir::new());
-    // The mount ends with the container.
-    let script = r#"mkdir mount && bindfs "${0%/*}" mount || exit 100; mount/redlock-run check"#;
-    let check = container::init(&server, &["sh", "-c", script, program()]);
-    let outcome = check.in_dir(dir.path()).finish();
-    if outcome.code() == Some(100) {
-        return skip("FUSE cannot be mounted here");
-    }
+    let Some(outcome) = from_fuse(&["check"]) else { return };
     outcome
         .stdout_contains("(the program is on a FUSE mount), so a job that exhausts its memory")
         .expect_status(0);
+}
+
+#[test]
+fn a_program_on_fuse_is_read_completely_while_its_job_runs() {
+    // SAFETY: an empty range is not touched.
+    if unsafe { libc::madvise(std::ptr::null_mut(), 0, libc::MADV_POPULATE_READ) } != 0 {
+        return skip("it needs Linux 5.14");
+    }
+    let job = "until grep -q 'in memory' log; do sleep 0.1; done
+        grep -A 9 'r-xp.*mount/redlock-run' /proc/1/smaps | awk '/^(Size|Rss):/ { print $2 }'";
+    let Some(outcome) = from_fuse(&["--key", KEY, "-c", job]) else { return };
+    let printed = outcome.stdout_text();
+    let is_complete = matches!(printed.lines().collect::<Vec<_>>()[..], [size, rss] if size == rss);
+    outcome.check(is_complete, "as many resident pages as there are");
+    outcome.any_output().expect_status(0);
 }
 
 #[test]
