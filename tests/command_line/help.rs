@@ -156,5 +156,6 @@ fn each_subcommands_help_has_its_exit_codes_and_examples_that_work() {
 #[test]
 fn the_long_help_says_when_a_wait_is_silent() {
     let text = printed(&["--help"]).split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(text.contains("is a pipe or a file, the wait is silent unless CI is set"), "{text}");
+    let exceptions = "that is a container's log or the journal, CI is set, or you pass --verbose";
+    assert!(text.contains(&format!("a file, the wait is silent unless {exceptions}")), "{text}");
 }

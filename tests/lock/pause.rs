@@ -72,7 +72,8 @@ fn it_claims_nothing_about_a_job_that_no_pattern_finds() {
     let mut untraced = sh(&server, &["--no-trace"], "echo $$; exec sleep 600").spawn();
     untraced.job();
     run(&server, "pause *")
-        .stderr_contains("; no paused job is running; patterns do not match ")
+        .stderr_contains("job 'report' is paused until ")
+        .stderr_contains(" and is not running; patterns do not match ")
         .stderr_contains("--no-trace")
         .expect_status(0);
     run(&server, "pause --help").stdout_contains("--no-trace").expect_status(0);
