@@ -12,6 +12,10 @@ use crate::support::{Mode, Outcome, Proxy, Run, Running, Server, stalls, wait_un
 
 const PROXY_TIMEOUT: &str = "-ERR Connection timed out";
 
+fn script(name: &str) -> &'static str {
+    SCRIPTS.iter().find(|(other, _)| *other == name).expect("the script").1.text
+}
+
 /// A Redis behind a proxy.
 struct Link {
     proxy: Proxy,
@@ -26,6 +30,16 @@ impl Link {
 
     fn call(&self, line: &str) -> Run {
         Run::on(&self.server, line.split(' ')).env("REDLOCK_RUN_URL", self.proxy.url())
+    }
+
+    /// The calls of the script `name` that the proxy has received.
+    fn requests(&self, name: &str) -> Vec<Vec<String>> {
+        let (stream, mut parser) = (self.proxy.seen().requests, redis::Parser::new());
+        let mut unread = stream.as_slice();
+        std::iter::from_fn(|| parser.parse_value(&mut unread).ok())
+            .filter_map(|request| redis::from_redis_value::<Vec<String>>(request).ok())
+            .filter(|words| words.get(1).is_some_and(|text| text == script(name)))
+            .collect()
     }
 
     /// Starts a call, and returns once Redis has granted its lock. The reply never arrives.
@@ -121,8 +135,7 @@ fn acquire_repeats_its_undo_until_redis_is_back() {
 fn acquire_finds_its_lock_among_more_attempts_than_it_remembers() {
     stalls::until_conclusive(|| {
         let link = Link::new();
-        let attempts =
-            || String::from_utf8_lossy(&link.proxy.seen().requests).matches("\n--acquire").count();
+        let attempts = || link.requests("acquire").len();
         let hang_up_until = |count| {
             // Redis takes this word for an HTTP request, and closes the connection without a reply.
             link.proxy.replace("EVAL", &["POST"]);
@@ -150,6 +163,36 @@ fn acquire_finds_its_lock_among_more_attempts_than_it_remembers() {
             outcome.expect_signal(SIGTERM);
         })
     });
+}
+
+/// Containers on different hosts often have the same pid.
+#[test]
+fn the_advice_to_release_by_force_names_the_host_as_well_as_the_pid() {
+    let link = Link::new();
+    // Redis takes this word for an HTTP request, and closes the connection without a reply.
+    link.proxy.replace("EVAL", &["POST"]);
+    let mut call = link.call("acquire -w 10m --command-timeout 30s --ttl 1h job").spawn();
+    wait_until("the call has retried", SOON, || link.requests("acquire").len() > 8);
+    call.signal(SIGTERM);
+    let host = nix::unistd::gethostname().expect("a host name");
+    let holder = format!("on {} as a holder, use release --force", host.display());
+    call.finish().stderr_contains(&holder).expect_signal(SIGTERM);
+}
+
+/// With several locks, `acquire` replaces the token of each by a common one.
+#[test]
+fn a_change_of_token_that_arrives_during_the_clean_up_leaves_no_lock() {
+    let link = Link::new();
+    link.proxy.refuse(&format!("EVAL {}", script("swap_token")), "NOPERM not now");
+    link.proxy.set(Mode::DelayRequests(Duration::from_millis(200)));
+    let mut call = link.call("acquire -n --command-timeout 30s --ttl 1h a b").spawn();
+    wait_until("the first release is done", SOON, || link.requests("release").len() > 1);
+    let mut connection = link.server.redis.connect().expect("a connection");
+    let late = redis::Cmd::new().arg(&link.requests("swap_token")[0]).exec(&mut connection);
+    late.expect("a reply");
+    let outcome = call.finish();
+    outcome.check(!["a", "b"].iter().any(|key| link.server.redis.exists(key)), "no lock");
+    outcome.any_output().expect_status(77);
 }
 
 #[test]
@@ -200,18 +243,15 @@ fn a_proxy_that_reports_a_timeout_does_not_hide_a_lost_lock() {
     link.proxy.refuse("EVAL", &PROXY_TIMEOUT[1..]);
     link.server.redis.send(&["DEL", KEY]);
     gate.open();
-    wait_until("a release has failed", SOON, || {
-        String::from_utf8_lossy(&link.proxy.seen().requests).contains("\n--release")
-    });
+    wait_until("a release has failed", SOON, || !link.requests("release").is_empty());
     link.proxy.restore();
     run.finish().any_output().expect_status(79);
 }
 
 #[test]
 fn a_run_that_is_blocked_by_its_own_attempt_reports_the_fault_that_left_it() {
-    let (_, undo) = SCRIPTS.iter().find(|(name, _)| *name == "undo").expect("the script");
     let link = Link::new();
-    link.proxy.refuse(&format!("EVAL {}", undo.text), "ERR not now");
+    link.proxy.refuse(&format!("EVAL {}", script("undo")), "ERR not now");
     let mut run = link.lose_grant("-w 3s --command-timeout 30s -k job true");
     link.proxy.set(Mode::Reset);
     wait_until("the run has reconnected", SOON, || link.proxy.seen().connections > 1);

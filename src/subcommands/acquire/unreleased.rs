@@ -1,10 +1,12 @@
 //! The warning about locks that a failed `acquire` could not release.
 
+use crate::config;
+use crate::escape::escape;
 use crate::key::Key;
 use crate::lock::MAX_LEFTOVERS;
 use crate::messages::{format_token_expiry, key_as_shell_argument};
 use crate::stderr::{Message, say};
-use crate::stored::Token;
+use crate::stored::{Holder, Token};
 use crate::subcommands::lookup::names::LockNames;
 use std::collections::BTreeSet;
 
@@ -43,9 +45,11 @@ impl UnreleasedLocks {
         let hint = format!("to free {them} once Redis answers: {}", self.release_commands(names));
         let mut message = Message::new(fact).hint(hint);
         if self.may_lack_tokens() {
-            let pid = std::process::id();
+            let own = config::holder_for_this_process(Holder::ACQUIRE_PROGRAM_NAME, None);
+            let (pid, host) = (own.pid, escape(own.host().as_bytes()));
             message = message.hint(format!(
-                "if redlock-run status then shows pid {pid} as a holder, use release --force"
+                "if redlock-run status then shows pid {pid} on {host} as a holder, use release \
+                 --force"
             ));
         }
         say(&message);
