@@ -42,6 +42,17 @@ impl Link {
             .collect()
     }
 
+    /// Sends a request directly to Redis.
+    fn execute(&self, request: &[String]) {
+        let mut connection = self.server.redis.connect().expect("a connection");
+        redis::Cmd::new().arg(request).exec(&mut connection).expect("a reply");
+    }
+
+    fn hang_up_on_scripts(&self) {
+        // Redis takes this word for an HTTP request, and closes the connection without a reply.
+        self.proxy.replace("EVAL", &["POST"]);
+    }
+
     /// Starts a call, and returns once Redis has granted its lock. The reply never arrives.
     fn lose_grant(&self, line: &str) -> Running {
         self.proxy.set(Mode::DropReplies);
@@ -130,53 +141,67 @@ fn acquire_repeats_its_undo_until_redis_is_back() {
     });
 }
 
-/// The attempt that gets the lock is neither among the first ones nor the last.
-#[test]
-fn acquire_finds_its_lock_among_more_attempts_than_it_remembers() {
+/// Lets `acquire` make `count` attempts that get no reply, and then interrupts it. The server of each
+/// link executes only the attempt whose number is given with it. Asserts that no lock is left.
+fn assert_acquire_finds_its_lock(count: usize, executed: &[Option<usize>]) {
     stalls::until_conclusive(|| {
-        let link = Link::new();
-        let attempts = || link.requests("acquire").len();
-        let hang_up_until = |count| {
-            // Redis takes this word for an HTTP request, and closes the connection without a reply.
-            link.proxy.replace("EVAL", &["POST"]);
-            link.proxy.set(Mode::Pass);
-            wait_until("the call has retried", SOON, || attempts() >= count);
-        };
-        hang_up_until(0);
-        let mut call = link.call("acquire -w 10m --command-timeout 30s --ttl 1h job").spawn();
-        hang_up_until(8);
-        link.proxy.set(Mode::DropReplies);
-        link.proxy.restore();
-        wait_until("the lock is granted", SOON, || link.server.redis.exists(KEY));
-        let granted = attempts();
-        link.proxy.replace("EVAL", &["POST"]);
-        link.proxy.set(Mode::Reset);
-        let connections = link.proxy.seen().connections;
-        wait_until("the call reconnects", SOON, || link.proxy.seen().connections > connections);
-        hang_up_until(granted + 2);
+        let links: Vec<_> = executed.iter().map(|_| Link::new()).collect();
+        links.iter().for_each(Link::hang_up_on_scripts);
+        let urls: Vec<_> = links.iter().map(|link| link.proxy.url()).collect();
+        let acquire = links[0].call("acquire -w 10m --command-timeout 30s --ttl 1h job");
+        let mut call = acquire.env("REDLOCK_RUN_URL", urls.join(" ")).spawn();
+        for (link, number) in links.iter().zip(executed) {
+            for made in 1..=count {
+                wait_until("the call has retried", SOON, || link.requests("acquire").len() >= made);
+            }
+            if let Some(number) = number {
+                link.execute(&link.requests("acquire")[number - 1]);
+                assert!(link.server.redis.exists(KEY));
+            }
+        }
         let signalled = Instant::now();
         call.signal(SIGTERM);
-        link.proxy.restore();
+        for link in &links {
+            link.proxy.restore();
+        }
         let outcome = call.finish();
-        (stalls::longest_since(signalled) < Duration::from_millis(500)).then(|| {
-            outcome.check(!link.server.redis.exists(KEY), "no lock");
+        (stalls::longest_since(signalled) < Duration::from_millis(200)).then(|| {
+            outcome.check(!links.iter().any(|link| link.server.redis.exists(KEY)), "no lock");
             outcome.expect_signal(SIGTERM);
         })
     });
+}
+
+#[test]
+fn acquire_finds_its_lock_among_more_attempts_than_it_undoes() {
+    assert_acquire_finds_its_lock(11, &[Some(9)]);
+}
+
+#[test]
+fn acquire_finds_two_attempts_that_together_block_a_majority() {
+    assert_acquire_finds_its_lock(10, &[Some(2), Some(3), None]);
+}
+
+#[test]
+#[ignore = "make test-slow"]
+fn slow_acquire_finds_its_lock_among_more_attempts_than_a_run_remembers() {
+    assert_acquire_finds_its_lock(145, &[Some(10)]);
 }
 
 /// Containers on different hosts often have the same pid.
 #[test]
 fn the_advice_to_release_by_force_names_the_host_as_well_as_the_pid() {
     let link = Link::new();
-    // Redis takes this word for an HTTP request, and closes the connection without a reply.
-    link.proxy.replace("EVAL", &["POST"]);
+    link.hang_up_on_scripts();
     let mut call = link.call("acquire -w 10m --command-timeout 30s --ttl 1h job").spawn();
     wait_until("the call has retried", SOON, || link.requests("acquire").len() > 8);
     call.signal(SIGTERM);
     let host = nix::unistd::gethostname().expect("a host name");
-    let holder = format!("on {} as a holder, use release --force", host.display());
-    call.finish().stderr_contains(&holder).expect_signal(SIGTERM);
+    let holder = format!(" on {} has held a lock since ", host.display());
+    call.finish()
+        .stderr_contains(&holder)
+        .stderr_contains("release --force")
+        .expect_signal(SIGTERM);
 }
 
 /// With several locks, `acquire` replaces the token of each by a common one.
@@ -187,9 +212,7 @@ fn a_change_of_token_that_arrives_during_the_clean_up_leaves_no_lock() {
     link.proxy.set(Mode::DelayRequests(Duration::from_millis(200)));
     let mut call = link.call("acquire -n --command-timeout 30s --ttl 1h a b").spawn();
     wait_until("the first release is done", SOON, || link.requests("release").len() > 1);
-    let mut connection = link.server.redis.connect().expect("a connection");
-    let late = redis::Cmd::new().arg(&link.requests("swap_token")[0]).exec(&mut connection);
-    late.expect("a reply");
+    link.execute(&link.requests("swap_token")[0]);
     let outcome = call.finish();
     outcome.check(!["a", "b"].iter().any(|key| link.server.redis.exists(key)), "no lock");
     outcome.any_output().expect_status(77);

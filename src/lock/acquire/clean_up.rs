@@ -5,11 +5,11 @@ use super::attempt::UndoScope;
 use super::leftovers::Leftover;
 use crate::client::{Answers, Fault, FaultKind, Interrupt, Interrupted, NoInterrupt, Nodes};
 use crate::clock::BootTime;
-use crate::lock::inspect::inspect;
+use crate::key::Key;
 use crate::lock::release::MIN_RELEASE_RETRY_WINDOW;
 use crate::lock::retry::retry_on_temporary_fault;
 use crate::lock::round::too_few_answers_fault;
-use crate::protocol::{LockMode, ReleaseRequest};
+use crate::protocol::{InspectRequest, LockMode, RecordsToRead, ReleaseRequest, RunsToRead};
 use crate::stored::{Token, parse_holder_token};
 use std::time::Duration;
 
@@ -114,16 +114,35 @@ impl Acquisition<'_> {
         };
         let key = &self.options.slots[slot];
         match retry_on_temporary_fault(until, interrupt, |interrupt| {
-            inspect(self.nodes, key, &[], until, interrupt)
+            read_holders(self.nodes, key, until, interrupt)
         }) {
-            Ok(found) => {
-                self.note_holders(slot, parse_holder_token(&found.occupancy.value).as_slice());
-            }
+            Ok(holders) => self.note_holders(slot, &holders),
             Err(fault) if fault.kind == FaultKind::Interrupted => return Err(Interrupted),
             Err(_) => {}
         }
         Ok(())
     }
+}
+
+/// Returns the token that each node has at `key`, if a majority replies. The majority's holder would
+/// not do: two of our attempts can block the lock together, each with a minority of the nodes.
+fn read_holders(
+    nodes: &mut Nodes,
+    key: &Key,
+    until: BootTime,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Vec<Token>, Fault> {
+    let reading = RecordsToRead { side_keys: &[], runs: RunsToRead::ForMonitoring };
+    let mut round = nodes.start_round(InspectRequest { key, reading }, BootTime::NEVER);
+    nodes.wait_for_answers(&mut round, until, interrupt, Answers::majority_has_replied)?;
+    // A hung node must not use up the time for the undo.
+    let grace = until.min(BootTime::now() + CLEANUP_TIMEOUT);
+    nodes.wait_for_answers(&mut round, grace, interrupt, |_| false)?;
+    if !nodes.quorum().is_reached_by(round.answers.replies().count()) {
+        return Err(too_few_answers_fault(round.answers));
+    }
+    let values = round.answers.replies().map(|state| &state.occupancy.value);
+    Ok(values.filter_map(|value| parse_holder_token(value)).collect())
 }
 
 /// Sends `undo` once. The replicas need not confirm it, because a dead replica is the usual reason

@@ -4,11 +4,12 @@ use crate::config;
 use crate::escape::escape;
 use crate::key::Key;
 use crate::lock::MAX_LEFTOVERS;
-use crate::messages::{format_token_expiry, key_as_shell_argument};
+use crate::messages::{format_time_from_now, format_token_expiry, key_as_shell_argument};
 use crate::stderr::{Message, say};
 use crate::stored::{Holder, Token};
 use crate::subcommands::lookup::names::LockNames;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Each lock that still has its own token needs a command of its own. The hint has at most this many,
 /// so that it can be pasted. Such locks expire 30 s after the wait limit at the latest.
@@ -47,9 +48,10 @@ impl UnreleasedLocks {
         if self.may_lack_tokens() {
             let own = config::holder_for_this_process(Holder::ACQUIRE_PROGRAM_NAME, None);
             let (pid, host) = (own.pid, escape(own.host().as_bytes()));
+            let now = format_time_from_now(Duration::ZERO);
             message = message.hint(format!(
-                "if redlock-run status then shows pid {pid} on {host} as a holder, use release \
-                 --force"
+                "if redlock-run status then shows that pid {pid} on {host} has held a lock since \
+                 {now} or earlier, use release --force"
             ));
         }
         say(&message);
