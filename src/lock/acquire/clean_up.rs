@@ -51,8 +51,8 @@ impl Acquisition<'_> {
         self.leftovers.add(Leftover { slot: self.attempt.slot, token });
     }
 
-    /// Notes that a majority has shown `holders` at `slot`. Those that are our own attempts become
-    /// leftovers, if they have been dropped.
+    /// Notes that a majority has shown `holders` at `slot`. A holder that is one of our attempts
+    /// becomes a leftover again, even if there was no room for it before.
     pub(super) fn note_holders(&mut self, slot: usize, holders: &[Token]) {
         self.leftovers.note_holders(slot, holders);
         for token in holders.iter().filter(|token| self.unconfirmed_attempts.contains(**token)) {
@@ -83,7 +83,7 @@ impl Acquisition<'_> {
     /// hours. And with replicas, an undo needs a new lookup or redirection, or is queued behind
     /// `WAIT`, where Redis discards it if we exit.
     fn undo_leftovers(&mut self, limit: BootTime, interrupt: &mut dyn Interrupt) {
-        let is_patient = self.options.holder.lasts.is_some() || self.nodes.can_fail_over();
+        let is_patient = self.options.holder.outlives_process() || self.nodes.can_fail_over();
         let until = if is_patient { BootTime::now() + MIN_RELEASE_RETRY_WINDOW } else { limit };
         if is_patient && self.look_for_dropped_leftover(until, interrupt).is_err() {
             return;
