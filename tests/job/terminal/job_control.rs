@@ -173,11 +173,14 @@ fn a_job_that_suspends_itself_suspends_the_run() {
 #[test]
 fn a_job_that_handles_ctrl_z_is_not_stopped() {
     let mut terminal = Terminal::new();
-    let script = "trap 'echo minded' TSTP; echo >ready; while :; do read -t 1 key; done";
+    // The job neither reads nor writes the terminal, because ^Z flushes its queues. Nor does it have
+    // a child, which ^Z would stop.
+    let script = "mkfifo idle; trap 'echo >handled' TSTP; echo >ready; \
+        while :; do read -t 1 <>idle; done";
     terminal.bash.type_line(&format!("redlock-run --key job bash -c \"{script}\""));
     wait_until("the job is ready", SOON, || terminal.dir.has("ready"));
     terminal.bash.pty.write("\x1a");
-    terminal.bash.pty.read_until("minded");
+    wait_until("the job has handled ^Z", SOON, || terminal.dir.has("handled"));
     terminal.bash.wait_for_foreground("redlock-run");
     terminal.bash.pty.write("\x03");
     terminal.prompt();
