@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal::{SIGHUP, SIGTERM};
+use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGSTOP, SIGTERM};
 use redlock_run::protocol::SCRIPTS;
 
 use crate::support::jobs::{Gate, KEY, holding, sh};
@@ -159,14 +159,21 @@ fn assert_acquire_finds_its_lock(count: usize, executed: &[Option<usize>]) {
                 assert!(link.server.redis.exists(KEY));
             }
         }
-        let signalled = Instant::now();
+        // The servers must return together, because the clean-up ends once a majority is free.
+        call.signal(SIGSTOP);
+        wait_until("the call is stopped", SOON, || call.wrapper().state() == 'T');
         call.signal(SIGTERM);
         for link in &links {
             link.proxy.restore();
         }
+        let resumed = Instant::now();
+        call.signal(SIGCONT);
         let outcome = call.finish();
-        (stalls::longest_since(signalled) < Duration::from_millis(200)).then(|| {
-            outcome.check(!links.iter().any(|link| link.server.redis.exists(KEY)), "no lock");
+        stalls::await_probes();
+        (stalls::longest_since(resumed) < Duration::from_millis(200)).then(|| {
+            // The undo may still be on its way to the slowest server.
+            let is_free = |link: &Link| !link.server.redis.exists(KEY);
+            wait_until("the lock is gone", SOON, || links.iter().all(is_free));
             outcome.expect_signal(SIGTERM);
         })
     });
