@@ -89,13 +89,14 @@ fn section(path: &str, heading: &str) -> String {
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
-const PROCEDURES: [(&str, &str); 14] = [
+const PROCEDURES: [(&str, &str); 15] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
     ("docs/redis/restart-and-move.md", "If the URL changes"),
     ("docs/redis/restart-and-move.md", "If the new server cannot copy the old one"),
-    ("docs/redis/tls-and-acl.md", "Log in with short-lived tokens"),
+    ("docs/redis/tls-and-acl.md", "A complete setup"),
+    ("docs/redis/rotation.md", "Log in with short-lived tokens"),
     ("docs/guide/cron.md", "Convert a crontab"),
     ("docs/guide/cron.md", "Install it on each host"),
     ("docs/guide/cron.md", "Add the alert"),

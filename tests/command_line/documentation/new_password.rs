@@ -14,7 +14,7 @@ const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
 
 /// The words of the manual's command that begins with `start`, for a server with `requirepass`.
 fn command(start: &str) -> Vec<String> {
-    let text = section("docs/redis/tls-and-acl.md", "Change a password");
+    let text = section("docs/redis/rotation.md", "Change a password");
     let command = text.split('`').find(|code| code.starts_with(start)).expect(start);
     command.replace("NAME", "default").split(' ').map(str::to_owned).collect()
 }
