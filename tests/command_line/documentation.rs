@@ -5,12 +5,14 @@ mod crontabs;
 mod deployments;
 mod messages;
 mod moving;
+mod new_ca;
 mod new_password;
 mod procedures;
 mod recipes;
 mod secure_setup;
 mod server_hints;
 mod shape;
+mod steps;
 mod tutorial;
 
 use std::fs;

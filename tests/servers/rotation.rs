@@ -26,6 +26,8 @@ pub(super) fn replace(file: &Path, text: &str) {
 
 /// Replaces the password of the user `runner`, and closes all connections.
 pub(super) fn rotate(server: &Server, password: &str) {
+    // After a failed login, Redis would renew and release the lock as this user.
+    server.redis.send(&["ACL", "SETUSER", "default", "-eval"]);
     let password = format!(">{password}");
     server.redis.send(&["ACL", "SETUSER", "runner", "on", "resetpass", &password, "~*", "+@all"]);
     disconnect_clients(server);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::section;
+use super::steps::{ROTATION_PAGE, command_in, save_commands, words};
 use crate::support::configured::ConfiguredServer;
 use crate::support::jobs::KEY;
 use crate::support::sentinels::{MASTER, Sentinel};
@@ -12,15 +13,21 @@ use crate::support::{Client, JobDir, Run, Running, wait_until};
 
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
 
-/// The words of the manual's command that begins with `start`, for a server with `requirepass`.
-fn command(start: &str) -> Vec<String> {
-    let text = section("docs/redis/rotation.md", "Change a password");
-    let command = text.split('`').find(|code| code.starts_with(start)).expect(start);
-    command.replace("NAME", "default").split(' ').map(str::to_owned).collect()
+/// The manual's command that begins with `start`, for `user`.
+fn command(start: &str, user: &str) -> String {
+    command_in(&section(ROTATION_PAGE, "Change a password"), start).replace("NAME", user)
 }
 
-/// Servers whose password is `OLD`, and a host with a holder and a standby.
+/// Whether the manual tells the reader to set `requirepass` when the password of `user` changes.
+fn sets_requirepass(user: &str) -> bool {
+    let text = section(ROTATION_PAGE, "Change a password");
+    user == "default" || !text.contains("Only if `NAME` is `default`")
+}
+
+/// Servers on which `user` has the password `OLD`, and a host with a holder and a standby.
 struct Deployment {
+    /// Unless this is `default`, the administrator has the password `ADMIN`.
+    user: &'static str,
     /// The first master, then its replica.
     servers: Vec<ConfiguredServer>,
     sentinels: Vec<Sentinel>,
@@ -30,27 +37,31 @@ struct Deployment {
 }
 
 impl Deployment {
-    fn start_server(settings: &str) -> ConfiguredServer {
+    fn start_server(user: &str, settings: &str) -> ConfiguredServer {
         let mut server = ConfiguredServer::start(&format!(
             "appendonly yes\nrepl-diskless-sync-delay 0\nmasterauth OLD\n{settings}\n"
         ));
-        server.redis.send(&["CONFIG", "SET", "requirepass", "OLD"]);
-        server.redis = Client::new(server.url(), Some("OLD".into()));
+        let admin = if user == "default" { "OLD" } else { "ADMIN" };
+        server.redis.send(&["CONFIG", "SET", "requirepass", admin]);
+        server.redis = Client::new(server.url(), Some(admin.into()));
+        if user != "default" {
+            server.redis.send(&["ACL", "SETUSER", user, "on", ">OLD", "~*", "+@all"]);
+        }
         server.redis.send(&["CONFIG", "REWRITE"]);
         server
     }
 
-    fn one_server() -> Self {
-        let server = Self::start_server("");
-        let address = format!("REDLOCK_RUN_URL={}", server.url());
-        Self { servers: vec![server], sentinels: Vec::new(), address, host: JobDir::new() }
+    fn one_server(user: &'static str) -> Self {
+        let server = Self::start_server(user, "");
+        let address = format!("REDLOCK_RUN_URL={}\nREDLOCK_RUN_USER={user}", server.url());
+        Self { user, servers: vec![server], sentinels: Vec::new(), address, host: JobDir::new() }
     }
 
     fn with_sentinel() -> Self {
-        let (host, port) = (JobDir::new(), free_port());
+        let (user, host, port) = ("default", JobDir::new(), free_port());
         let servers = vec![
-            Self::start_server(&format!("port {port}")),
-            Self::start_server(&format!("port {}\nreplicaof 127.0.0.1 {port}", free_port())),
+            Self::start_server(user, &format!("port {port}")),
+            Self::start_server(user, &format!("port {}\nreplicaof 127.0.0.1 {port}", free_port())),
         ];
         wait_until("the replica is up", SOON, || servers[1].reports("master_link_status:up"));
         let settings = format!(
@@ -62,7 +73,7 @@ impl Deployment {
         wait_until("the Sentinels are ready", SOON, || sentinels.iter().all(|it| it.knows(1, 3)));
         let urls = sentinels.iter().map(Sentinel::address).collect::<Vec<_>>().join(" ");
         let address = format!("REDLOCK_RUN_URL={urls}\nREDLOCK_RUN_SENTINEL={MASTER}");
-        Self { servers, sentinels, address, host }
+        Self { user, servers, sentinels, address, host }
     }
 
     fn write_config_file(&self, password: &str) {
@@ -78,8 +89,10 @@ impl Deployment {
 
     fn on_every_server(&self, start: &str) {
         for server in &self.servers {
-            server.redis.query::<()>(&command(start));
-            server.redis.query::<()>(&command("CONFIG REWRITE"));
+            let mut session = server.redis.connect().expect("a session");
+            for line in [command(start, self.user)].into_iter().chain(save_commands(false)) {
+                redis::Cmd::new().arg(words(&line)).exec(&mut session).expect(&line);
+            }
         }
     }
 
@@ -102,6 +115,23 @@ impl Deployment {
         self.servers[index].start_again();
     }
 
+    fn assert_only_this_password_changed(&self) {
+        for server in &self.servers {
+            let stranger = Client::new(server.url(), None);
+            let refusal = |command: &str| {
+                let error = stranger.try_query::<()>(&words(command)).err()?;
+                error.code().map(str::to_owned)
+            };
+            assert_eq!(refusal("PING").as_deref(), Some("NOAUTH"));
+            assert_eq!(refusal(&command("AUTH", self.user)).as_deref(), Some("WRONGPASS"));
+            assert_eq!(refusal(&format!("AUTH {} NEW", self.user)), None);
+            if self.user != "default" {
+                assert_eq!(refusal("AUTH default ADMIN"), None);
+                assert_eq!(refusal("AUTH default NEW").as_deref(), Some("WRONGPASS"));
+            }
+        }
+    }
+
     /// Follows the steps, calls `afterwards`, and asserts that the standby runs only after the holder.
     fn change_password(mut self, ttl: &str, afterwards: impl FnOnce(&mut Self)) {
         self.write_config_file("OLD");
@@ -111,8 +141,10 @@ impl Deployment {
         standby.wait_for_stderr("standing by");
 
         self.on_every_server("ACL SETUSER NAME >");
-        for server in &mut self.servers {
-            server.redis = Client::new(server.url(), Some("NEW".into()));
+        if self.user == "default" {
+            for server in &mut self.servers {
+                server.redis = Client::new(server.url(), Some("NEW".into()));
+            }
         }
         self.write_config_file("NEW");
         if self.sentinels.is_empty() {
@@ -122,28 +154,39 @@ impl Deployment {
             self.on_every_server("CONFIG SET masterauth");
         }
         for sentinel in &self.sentinels {
-            sentinel.redis.query::<()>(&command("SENTINEL SET"));
+            sentinel.redis.send(&words(&command("SENTINEL SET", self.user)));
         }
         self.assert_holder_reconnects(0);
-        self.on_every_server("CONFIG SET requirepass");
+        self.on_every_server("ACL SETUSER NAME <");
+        if sets_requirepass(self.user) {
+            self.on_every_server("CONFIG SET requirepass");
+        }
+        self.on_every_server("CLIENT KILL");
         self.assert_holder_reconnects(0);
         afterwards(&mut self);
 
-        for server in &self.servers {
-            assert!(Client::new(server.url(), Some("OLD".into())).connect().is_err());
-        }
+        self.assert_only_this_password_changed();
         self.host.script("done", "");
         holder.finish().any_output().expect_status(0);
         standby.finish().any_output().expect_status(0);
     }
 }
 
-#[test]
-fn a_job_survives_a_new_password_and_a_restart() {
-    Deployment::one_server().change_password("15s", |deployment| {
+fn change_password_and_restart(user: &'static str) {
+    Deployment::one_server(user).change_password("15s", |deployment| {
         deployment.restart(0);
         deployment.assert_holder_reconnects(0);
     });
+}
+
+#[test]
+fn a_job_survives_a_new_password_and_a_restart() {
+    change_password_and_restart("default");
+}
+
+#[test]
+fn a_new_password_for_the_jobs_leaves_the_administrators_unchanged() {
+    change_password_and_restart("jobs");
 }
 
 #[test]

@@ -1,8 +1,16 @@
-//! Follows the setups of docs/redis/tls-and-acl.md, and uses every subcommand with them.
+//! Follows the setups of docs/redis/tls-and-acl.md, and tests after a restart that Redis is closed
+//! and every subcommand works.
 
+use std::fs;
+
+use super::steps::{ROTATION_PAGE, SETUP_PAGE, code_in, command_in, save_commands, words};
 use super::{blocks, section};
 use crate::support::certificates::Certificates;
-use crate::support::{JobDir, Run};
+use crate::support::configured::ConfiguredServer;
+use crate::support::flavour::Flavour;
+use crate::support::server::free_port;
+use crate::support::wait::SOON;
+use crate::support::{Client, JobDir, Run, wait_until};
 
 const EVERY_SUBCOMMAND: &str = r#"
     redlock-run --schedule @daily -k jobs:nightly true
@@ -21,32 +29,160 @@ const EVERY_SUBCOMMAND: &str = r#"
     redlock-run forget 'jobs:*'
     redlock-run check jobs:nightly"#;
 
-const PAGE: &str = "docs/redis/tls-and-acl.md";
+/// The beginnings of the commands that change a server.
+const CHANGES: [&str; 5] =
+    ["CONFIG SET ", "CONFIG REWRITE", "ACL SETUSER ", "ACL SAVE", "CLIENT KILL "];
+
+fn block(text: &str, language: &str) -> String {
+    blocks(text).into_iter().find(|(kind, _)| kind == language).expect(language).1
+}
+
+/// A server that starts as a fresh Redis does: without a password and without TLS.
+struct FreshServer {
+    server: ConfiguredServer,
+    port: u16,
+    tls_port: u16,
+    /// Holds the ACL file, if the server has one.
+    acl_dir: Option<JobDir>,
+}
+
+impl FreshServer {
+    fn start(has_acl_file: bool, settings: &str) -> Self {
+        let (port, acl_dir) = (free_port(), has_acl_file.then(JobDir::new));
+        let acl_line = acl_dir.as_ref().map_or_else(String::new, |dir| {
+            dir.script("users.acl", "");
+            format!("aclfile {}/users.acl", dir.path().display())
+        });
+        let server = ConfiguredServer::start(&format!(
+            "port {port}\nappendonly yes\nrepl-diskless-sync-delay 0\n{acl_line}\n{settings}\n"
+        ));
+        Self { server, port, tls_port: free_port(), acl_dir }
+    }
+
+    /// The commands of the complete setup in their order, including those behind its links.
+    fn setup_commands(&self, files: &Certificates) -> Vec<String> {
+        let save = save_commands(self.acl_dir.is_some()).join("\n");
+        let tls = block(&section(ROTATION_PAGE, "Change the URL, or turn on TLS"), "");
+        let text = section(SETUP_PAGE, "A complete setup")
+            .replace("(rotation.md#change-the-url-or-turn-on-tls)", &format!("`{tls}{save}`"))
+            .replace("(#save-a-change)", &format!("`{save}`"));
+        let changes = code_in(&text).filter(|code| CHANGES.iter().any(|it| code.starts_with(it)));
+        let fill_in = |command: &str| {
+            command
+                .replace("ADDRESS", "127.0.0.2")
+                .replace("6380", &self.tls_port.to_string())
+                .replace("/etc/redis/redis.", &files.file("ecdsa."))
+                .replace("/etc/redis/ca.crt", &files.file("ca.crt"))
+        };
+        changes.map(fill_in).collect()
+    }
+
+    /// Sends the commands of the complete setup in one session.
+    fn follow_setup(&mut self, files: &Certificates) {
+        let mut session = self.server.redis.connect().expect("a session");
+        for command in self.setup_commands(files) {
+            let reply = redis::Cmd::new().arg(words(&command)).exec(&mut session);
+            reply.unwrap_or_else(|error| panic!("{command}: {error}"));
+        }
+        self.assert_closed();
+        self.server.redis = Client::new(self.server.url(), Some("ADMIN".into()));
+    }
+
+    fn restart(&mut self) {
+        self.server.shut_down();
+        self.server.start_again();
+    }
+
+    fn is_closed(&self) -> bool {
+        let stranger = Client::new(format!("redis://127.0.0.1:{}", self.port), None);
+        let reply = stranger.try_query::<String>(&["PING"]);
+        reply.is_err_and(|error| error.code() == Some("NOAUTH"))
+    }
+
+    #[track_caller]
+    fn assert_closed(&self) {
+        assert!(self.is_closed(), "a client without a password is not refused");
+    }
+}
 
 #[test]
 fn everything_works_with_a_password_and_tls() {
-    let text = section(PAGE, "Connect with a password and TLS");
-    assert_everything_works("CONFIG SET requirepass PASSWORD", &text);
+    let Some(files) = Certificates::make() else { return };
+    let (server, url) = files.server("ecdsa", &["--appendonly", "yes"]);
+    server.redis.send(&["CONFIG", "SET", "requirepass", "PASSWORD"]);
+    let text = section(SETUP_PAGE, "Connect with a password and TLS");
+    assert_everything_works(&text, url.trim_start_matches("rediss://"), &files);
 }
 
 #[test]
-fn everything_works_with_the_complete_setup() {
-    let text = section(PAGE, "A complete setup");
-    let user = text.lines().find(|line| line.starts_with("ACL SETUSER jobs ")).expect("the user");
-    assert_everything_works(user, &text);
+fn after_the_complete_setup_and_a_restart_redis_is_closed_and_everything_works() {
+    let Some(files) = certificates_for_setup() else { return };
+    for has_acl_file in [false, true] {
+        let mut fresh = FreshServer::start(has_acl_file, "");
+        let mut earlier = fresh.server.redis.connect().expect("a connection");
+        redis::cmd("PING").exec(&mut earlier).expect("a fresh Redis is open");
+        fresh.follow_setup(&files);
+        assert!(redis::cmd("PING").exec(&mut earlier).is_err(), "a connection kept its access");
+        fresh.restart();
+        fresh.assert_closed();
+        let text = section(SETUP_PAGE, "A complete setup");
+        assert_everything_works(&text, &format!("127.0.0.1:{}", fresh.tls_port), &files);
+    }
 }
 
-/// Prepares a server with `redis_command`, and connects with the config file that `text` shows.
-fn assert_everything_works(redis_command: &str, text: &str) {
-    let Some(files) = Certificates::make() else { return };
-    let (server, url) = files.server("ecdsa", &["--appendonly", "yes"]);
+#[test]
+fn after_the_complete_setup_and_a_restart_a_replica_is_closed_and_replicates() {
+    let Some(files) = certificates_for_setup() else { return };
+    let master = FreshServer::start(false, "");
+    let replica = FreshServer::start(false, &format!("replicaof 127.0.0.1 {}", master.port));
+    let mut servers = [master, replica];
+    for fresh in &mut servers {
+        fresh.follow_setup(&files);
+        fresh.restart();
+        fresh.assert_closed();
+    }
+    wait_until("the replica is up", SOON, || servers[1].server.reports("master_link_status:up"));
+}
+
+/// These are the steps of the manual up to 1.8.1, and the reason for "Test whether Redis is open".
+#[test]
+fn requirepass_does_not_close_redis_after_a_user_was_saved_but_the_complete_setup_does() {
+    let Some(files) = certificates_for_setup() else { return };
+    let text = section(SETUP_PAGE, "A complete setup");
+    for (has_acl_file, save) in [(false, "CONFIG REWRITE"), (true, "ACL SAVE")] {
+        let mut fresh = FreshServer::start(has_acl_file, "");
+        for command in [command_in(&text, "ACL SETUSER jobs "), save] {
+            fresh.server.redis.send(&words(command));
+        }
+        let file = fresh.server.config_file();
+        let settings = fs::read_to_string(&file).expect("the config file");
+        fs::write(file, settings + "requirepass ADMIN\n").expect("the config file");
+        fresh.restart();
+        assert!(!fresh.is_closed(), "requirepass took effect after {save}");
+
+        fresh.follow_setup(&files);
+        fresh.restart();
+        fresh.assert_closed();
+    }
+}
+
+fn certificates_for_setup() -> Option<Certificates> {
+    Flavour::Redis6_2.needed_to("change its addresses while it runs").then(Certificates::make)?
+}
+
+/// Protects and writes the config file that `text` shows, and uses it for the server at `address`.
+fn assert_everything_works(text: &str, address: &str, files: &Certificates) {
+    let setup = section(SETUP_PAGE, "A complete setup");
+    let protect = block(&setup, "sh").replace("/etc/redlock-run.conf", "config");
+    let check = command_in(&setup, "$ sudo -u USER ").replace("$ sudo -u USER ", "");
+    let config = block(text, "ini")
+        .replace("redis.example.com:6380", address)
+        .replace("/etc/ssl/redis-ca.pem", &files.file("ca.crt"));
+    // The machine's users and groups stay as they are.
+    let sudo = r#"sudo() { case $1 in touch | chmod) "$@" ;; esac; }"#;
+    let script = format!("{sudo}\n{protect}\necho \"$0\" >config\n{check}{EVERY_SUBCOMMAND}");
     let dir = JobDir::new();
-    server.redis.send(&redis_command.split(' ').collect::<Vec<_>>());
-    let (_, config) =
-        blocks(text).into_iter().find(|(kind, _)| kind == "ini").expect("the config file");
-    let config = config.replace("redis.example.com:6380", url.trim_start_matches("rediss://"));
-    dir.script("config", &config.replace("/etc/ssl/redis-ca.pem", &files.file("ca.crt")));
-    let run = Run::of("sh", ["-ec", &format!("chmod 640 config{EVERY_SUBCOMMAND}")]);
+    let run = Run::of("sh", ["-ec", &script, &config]);
     let run = run.env("REDLOCK_RUN_CONFIG", dir.path().join("config")).in_dir(dir.path());
     run.finish().any_output().expect_status(0);
 }
