@@ -236,6 +236,31 @@ fn remarks_name_the_slips_of_an_edit() {
     }
 }
 
+#[test]
+fn a_false_leading_condition_is_a_failure_until_the_hint_is_followed() {
+    let line = r"@daily expr 4 \% 2 >/dev/null && echo report";
+    let outcome = convert(line);
+    let (converted, remarks) = (outcome.stdout_text(), outcome.stderr_text());
+    outcome
+        .stdout_contains(r" -c 'expr 4 \% 2 >/dev/null && echo report'")
+        .stderr_contains("line 1: a false condition in front of the && is recorded as a failure")
+        .expect_status(0);
+    let remedy = remarks.split('\'').find(|code| code.starts_with("||")).expect("a hint");
+    let corrected = converted.replace("&&", remedy);
+    for (line, output, code) in [
+        (&converted, "", 1),
+        (&corrected, "", 0),
+        (&corrected.replace("expr 4", "expr 5"), "report\n", 0),
+    ] {
+        let server = Server::start();
+        let run = Run::of("sh", ["-c", &command_of(line)]).env("REDLOCK_RUN_URL", server.url());
+        let outcome = run.finish();
+        assert_eq!(outcome.stdout_text(), output, "{line}");
+        outcome.any_output().expect_status(code);
+        Run::on(&server, ["status", "--failed"]).finish().any_output().expect_status(code);
+    }
+}
+
 /// Otherwise `&& crontab a` would install the file that the shell has emptied.
 #[test]
 fn it_fails_if_the_output_is_the_input_file() {
