@@ -1,5 +1,7 @@
 //! Follows the recipes for deployments beside other pipelines, through failures and outages.
 
+use std::fs;
+
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
 
 use super::recipes::{WORKS, let_finish, starts, wait_for_a_waiter, working};
@@ -10,6 +12,9 @@ use crate::support::wait_until;
 /// The lock of a job that has run on every reader's server.
 const JOB: &str = "prod-web";
 
+/// What protects a logger in the manual's recipes.
+const IGNORES_SIGNALS: &str = r#"trap "" TERM INT;"#;
+
 fn keep_jobs_out() -> String {
     blocks(&section("docs/guide/deployments.md", "Keep cron jobs out of a deployment")).remove(0).1
 }
@@ -17,6 +22,19 @@ fn keep_jobs_out() -> String {
 fn only_the_newest() -> String {
     let heading = "Deploy only the newest waiting commit";
     blocks(&section("docs/reference/commands.md", heading)).remove(0).1
+}
+
+fn clean_up_advice() -> String {
+    section("docs/guide/deployments.md", "Give a clean-up enough time")
+}
+
+/// The inline code of that advice that contains `part`.
+fn advised(part: &str) -> String {
+    clean_up_advice().split('`').find(|code| code.contains(part)).expect(part).into()
+}
+
+fn script_with_a_trap() -> String {
+    blocks(&clean_up_advice()).remove(0).1
 }
 
 /// Shortens the waits of `recipe`, for a test that must see their end.
@@ -117,4 +135,54 @@ fn of_five_commits_only_the_first_and_the_newest_are_deployed() {
     }
     let_finish(&reader, pipelines);
     assert_eq!(reader.dir.read("deployed").lines().collect::<Vec<_>>(), ["1", "5"]);
+}
+
+/// Stops a run of `script` whose output goes through a logger, and returns whether the roll-back got
+/// past printing a line.
+fn rolls_back_with_a_logger(arguments: &str, script: &str) -> bool {
+    let reader = Reader::new();
+    fs::remove_file(reader.dir.path().join("bin/tee")).expect("the stub");
+    reader.put("bin/logger", "exec tee -a log");
+    reader.put("job", script);
+    reader.put("migrate", "exec sleep 600");
+    reader.put("roll-back", &format!("{WORKS}; echo rolling back && echo done >rolled-back"));
+    let mut run = reader.shell(&format!("redlock-run --key deploy {arguments}")).spawn();
+    let (migration, logger) = (reader.dir.one("sleep"), reader.dir.one("tee"));
+    let is_protected = [arguments, script].concat().contains(IGNORES_SIGNALS);
+    let stop = reader.shell("redlock-run stop deploy").spawn();
+    wait_until("TERM has had its effect", SOON, || {
+        migration.is_dead() && (is_protected || logger.is_dead())
+    });
+    let_finish(&reader, [stop]);
+    let _ = run.finish().any_output();
+    let rolled_back = reader.dir.has("rolled-back");
+    assert_eq!(reader.dir.read("log").contains("rolling back"), rolled_back, "the log");
+    rolled_back
+}
+
+#[test]
+fn a_clean_up_finishes_only_if_the_logger_behind_its_pipe_is_protected() {
+    let (protected, script) = (advised("exec logger"), script_with_a_trap());
+    assert!(rolls_back_with_a_logger(&protected, &script));
+    assert!(!rolls_back_with_a_logger(&protected.replace(IGNORES_SIGNALS, ""), &script));
+}
+
+#[test]
+fn a_clean_up_finishes_only_if_the_scripts_own_tee_is_protected() {
+    let protected = format!("{}\n{}", advised("exec tee"), script_with_a_trap());
+    assert!(rolls_back_with_a_logger("-- bash job", &protected));
+    assert!(!rolls_back_with_a_logger("-- bash job", &protected.replace(IGNORES_SIGNALS, "")));
+}
+
+#[test]
+fn a_stop_interrupts_a_step_under_timeout_and_the_clean_up_runs() {
+    let reader = Reader::new();
+    reader.put("job", &script_with_a_trap().replace("./migrate", &advised("1h ./migrate")));
+    reader.put("migrate", WORKS);
+    reader.put("roll-back", "echo done >rolled-back");
+    let mut run = working(&reader, "redlock-run --key deploy -- ./job");
+    let mut stop = reader.shell("redlock-run stop deploy").spawn();
+    wait_until("the roll-back has run", SOON, || reader.dir.has("rolled-back"));
+    stop.finish().any_output().expect_status(0);
+    run.finish().any_output().expect_status(1);
 }
