@@ -249,6 +249,17 @@ fn a_script_that_wraps_itself_runs_once_and_has_the_lock() {
     reader.run("./script").stdout("0 \n").expect_status(0);
 }
 
+/// `$0` then has no slash, so it would be searched for in `PATH`.
+#[test]
+fn a_script_that_wraps_itself_can_be_passed_to_a_shell_by_its_bare_name() {
+    let reader = Reader::new();
+    put_script_that_wraps_itself(&reader, "echo \"$REDLOCK_RUN_KEY $*\"");
+    reader.run("mv script 'the job.sh'").expect_status(0);
+    for shell in ["sh", "bash"] {
+        reader.run(&format!("{shell} 'the job.sh' a")).stdout("job a\n").expect_status(0);
+    }
+}
+
 /// That is the environment of a daemon which the script has started.
 #[test]
 fn a_script_that_wraps_itself_takes_the_lock_despite_the_variables_of_an_earlier_run() {
