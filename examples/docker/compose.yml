@@ -5,6 +5,7 @@ services:
     entrypoint: [./entrypoint, ./application]
     # These add the host's redlock-run, its settings and its time zone to any image. The Redis URL must work from inside
     # the container. Restart the container after an upgrade of redlock-run, and after a change of its settings.
+    # Also mount any files that the settings name, such as a CA certificate, at the same paths.
     volumes:
       - /usr/bin/redlock-run:/usr/local/bin/redlock-run:ro
       - /etc/redlock-run.conf:/etc/redlock-run.conf:ro

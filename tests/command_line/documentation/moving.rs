@@ -7,6 +7,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal::SIGTERM;
 
 use super::{blocks, section};
+use crate::support::client::Client;
 use crate::support::configured::ConfiguredServer;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
@@ -342,6 +343,53 @@ fn the_new_server_restarts_as_a_master_although_its_config_was_rewritten_during_
         site.new.start_again();
         assert!(site.new.reports("role:master"), "{procedure}");
     }
+}
+
+/// The commands of the manual that save a change on a server with an ACL file.
+fn commands_that_save() -> Vec<String> {
+    let text = section("docs/redis/tls-and-acl.md", "Save a change");
+    let saves = |code: &&str| ["CONFIG REWRITE", "ACL SAVE"].contains(code);
+    text.split('`').filter(saves).map(Into::into).collect()
+}
+
+#[test]
+fn a_new_server_with_an_acl_file_has_its_users_and_needs_a_password_after_a_restart() {
+    const LOG_IN: &str = "export REDISCLI_AUTH=admin";
+    let advice = section(PAGE, "Move to another Redis");
+    let Some(mut site) = Site::start(OLD) else { return };
+    site.stop_daemons();
+    site.dir.script("users.acl", "");
+    let config = fs::read_to_string(site.new.config_file()).expect("the config file");
+    let config = format!("{config}aclfile {}/users.acl\n", site.dir.path().display());
+    fs::write(site.new.config_file(), config).expect("the config file");
+    site.new.kill();
+    site.new.start_again();
+
+    assert!(advice.contains("all ACL users, including `default`"), "{advice}");
+    for server in [&mut site.old, &mut site.new] {
+        server.redis.send(&["CONFIG", "SET", "masterauth", "admin"]);
+        server.redis.send(&["ACL", "SETUSER", "jobs", "on", ">secret", "~*", "&*", "+@all"]);
+        server.redis.send(&["ACL", "SETUSER", "default", ">admin"]);
+        server.redis = Client::new(server.url(), Some("admin".into()));
+    }
+    assert!(advice.contains("(tls-and-acl.md#save-a-change)"), "{advice}");
+    for command in commands_that_save() {
+        site.new.redis.send(&command.split(' ').collect::<Vec<_>>());
+    }
+    for line in steps(&["Move to another Redis", "If the URL changes"]) {
+        if line == "hand_over" {
+            site.hand_over_after(LOG_IN).expect_status(0);
+        } else if line.contains("redis-cli") {
+            site.step(&format!("{LOG_IN}; {line}"));
+        }
+    }
+
+    site.new.kill();
+    site.new.start_again();
+    let refusal = Client::new(site.new.url(), None).try_query::<String>(&["PING"]);
+    assert_eq!(refusal.expect_err("a refusal").code(), Some("NOAUTH"));
+    let job = format!("redlock-run -n --url redis://jobs:secret@{NEW}:{} -k job true", site.port);
+    site.on(HOSTS[0], &job).finish().any_output().expect_status(0);
 }
 
 /// The manual warns of this. It also shows that the other tests would notice an overlap and a
