@@ -176,3 +176,14 @@ fn a_script_with_crlf_line_endings_exits_127_with_a_hint() {
     write_executable(&script, "#!/bin/sh\nexit 127\n", 0o755);
     run().expect_status(127);
 }
+
+/// After exit code 127, the wrapper reads the script's `#!` line to explain it.
+#[test]
+fn a_script_that_has_become_a_fifo_does_not_hang_the_wrapper() {
+    let server = Server::start();
+    let script = server.dir().join("script");
+    write_executable(&script, "#!/bin/sh\nrm \"$0\"; mkfifo -m 755 \"$0\"; exit 127\n", 0o755);
+    let run = Run::on(&server, ["--key".as_ref(), KEY.as_ref(), script.as_os_str()]);
+    run.finish().expect_status(127);
+    assert!(!server.redis.exists(KEY));
+}
