@@ -5,6 +5,8 @@
 
 /// What a master alone has done is not reported as a success.
 mod confirmation;
+/// A long `--connect-timeout` with Sentinel.
+mod connect_timeout;
 /// A master dies while Sentinel or the cluster has its default timeouts.
 mod default_timeouts;
 /// A Sentinel names another master than the others do.
