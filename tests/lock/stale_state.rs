@@ -166,8 +166,23 @@ fn a_step_joins_again_when_its_only_server_returns_to_the_time_before_the_step()
 #[test]
 fn a_holder_cannot_outrun_release_force_by_restoring_one_server_after_the_other() {
     let nodes = Nodes::start(3);
-    let mut holder = nodes.hold(&["--ttl", "3s"], "");
+    let holder = nodes.hold(&["--ttl", "3s"], "");
     wait_until("it listens for changes", SOON, || nodes.servers[2].redis.calls("hello") > 0);
+    assert_release_force_outruns(holder, &nodes);
+}
+
+#[test]
+fn a_token_step_cannot_outrun_release_force_either() {
+    let nodes = Nodes::start(3);
+    let token = nodes.acquire();
+    let step = nodes.hold(&["--ttl", "3s", "--shared", "--token", &token], "");
+    // A step restores the lock only once it is the last holder.
+    nodes.release(&token);
+    assert_release_force_outruns(step, &nodes);
+}
+
+/// The deletions arrive so far apart that `holder` restores each before the next.
+fn assert_release_force_outruns(mut holder: Running, nodes: &Nodes) {
     nodes.proxies[1].set(Mode::DelayRequests(Duration::from_millis(1200)));
     nodes.proxies[2].set(Mode::DelayRequests(Duration::from_millis(2400)));
     let deletions = || nodes.servers[2].redis.calls("del");
