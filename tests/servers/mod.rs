@@ -2,6 +2,10 @@
 
 /// Missing ACL permissions.
 mod acl;
+/// The causes of certificate errors.
+mod certificate_errors;
+/// `check` on servers that need no password.
+mod check_access;
 /// `check` on a cluster whose masters differ.
 mod check_cluster;
 /// `check` on servers that lack a feature.

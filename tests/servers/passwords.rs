@@ -104,7 +104,10 @@ fn a_missing_password_exits_77_at_once() {
 fn an_unneeded_password_exits_77_with_a_hint_to_remove_it() {
     let server = Server::start();
     let outcome = sh(&server, &["-n"], "echo ran").env("REDISCLI_AUTH", PASSWORD).finish();
-    outcome.stderr_contains("hint: this Redis has no password: remove yours").expect_status(77);
+    outcome
+        .stderr_contains("if it should have one, follow \"A complete setup\"")
+        .stderr_contains("hint: otherwise remove yours from")
+        .expect_status(77);
 }
 
 /// The error for an unknown command echoes its arguments, here the password.

@@ -61,6 +61,7 @@ fn error_replies_are_classified_by_their_code() {
             77,
             "protected mode",
         ),
+        ("-DENIED Redis is running in protected mode", 77, "follow \"A complete setup\""),
         ("-WRONGTYPE Operation against a key holding the wrong kind of value", 76, "redlock-run: "),
     ];
     for (reply, status, part) in table {

@@ -143,3 +143,26 @@ fn the_manual_turns_persistence_on_by_the_steps_of_the_hint() {
     let places: Vec<_> = commands.iter().map(|text| hints.find(text).expect(text)).collect();
     assert!(places.is_sorted(), "{commands:?}\n{hints}");
 }
+
+#[test]
+fn permissions_that_are_granted_as_the_hint_says_last_beyond_a_restart() {
+    let dir = JobDir::new();
+    let user = "user jobs on >secret ~job* +@all -eval\n";
+    dir.script("users.acl", user);
+    let with_acl_file = format!("aclfile {}\n", dir.path().join("users.acl").display());
+    for (settings, before_save) in [(user, ", and otherwise "), (&with_acl_file, ", run ")] {
+        let Some(mut server) = server_with_other_data(settings) else { return };
+        let line = ["--url", &server.url(), "--user", "jobs", "-n", "-k", "job", "true"];
+        let run = || Run::without_url(line).env("REDLOCK_RUN_PASSWORD", "secret").finish();
+        let refusal = run().stderr_text();
+        let hints: Vec<_> = refusal.lines().filter_map(|line| line.split_once("hint: ")).collect();
+        let [(_, grant), (_, save)] = hints[..] else { panic!("{refusal}") };
+        let save = save.split_once(before_save).expect("how to save").1.split(' ').take(2);
+        server.redis.send(&grant.split(' ').collect::<Vec<_>>());
+        server.redis.send(&save.collect::<Vec<_>>());
+        server.shut_down();
+        server.start_again();
+        run().expect_status(0);
+        assert_eq!(other_keys(&server), OTHER_KEYS);
+    }
+}
