@@ -8,7 +8,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, stalls, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 13] = [
+const RELEASES: [&str; 14] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
@@ -24,6 +24,7 @@ const RELEASES: [&str; 13] = [
     // A commit between 1.7.0 and 1.8.0, and the first to store the field `rerun`.
     include_str!("../fixtures/stored-0676d34e"),
     include_str!("../fixtures/stored-7663b032"),
+    include_str!("../fixtures/stored-1aa89c0d"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
