@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use crate::support::resp::is_called;
 use crate::support::{Server, downloads};
@@ -16,7 +17,8 @@ pub(super) struct Front {
     lua: Arc<Mutex<Lua>>,
 }
 
-/// The process that runs `front.lua`. Its mutex makes scripts atomic among themselves.
+/// The process that runs `front.lua`. Its mutex makes scripts atomic among themselves and
+/// against `BLPOP`.
 struct Lua {
     input: ChildStdin,
     output: BufReader<ChildStdout>,
@@ -68,6 +70,8 @@ fn serve(mut client: &UnixStream, redis: &Path, lua: &Mutex<Lua>) -> io::Result<
         let request = read_value(&mut requests)?;
         let reply = if is_called(&request, "EVAL") {
             lua.lock().expect("no panic").eval(&request, &mut redis)?
+        } else if is_called(&request, "BLPOP") {
+            pop_between_scripts(&request, &mut redis, lua)?
         } else if is_called(&request, "HELLO") || is_called(&request, "CLIENT") {
             // Notifications would be replies without a request.
             b"-ERR unknown command\r\n".to_vec()
@@ -75,6 +79,33 @@ fn serve(mut client: &UnixStream, redis: &Path, lua: &Mutex<Lua>) -> io::Result<
             ask(&mut redis, &request)?
         };
         client.write_all(&reply)?;
+    }
+}
+
+/// Serves `BLPOP` by polling. Redis would pop between two commands of a script, which would then take
+/// the vanished wake-up for another application's data.
+fn pop_between_scripts(
+    request: &[u8],
+    redis: &mut BufReader<UnixStream>,
+    lua: &Mutex<Lua>,
+) -> io::Result<Vec<u8>> {
+    let words: Vec<String> =
+        redis::from_redis_value(redis::parse_redis_value(request).expect("RESP")).expect("words");
+    let [_, keys @ .., timeout] = &words[..] else { panic!("invalid BLPOP: {words:?}") };
+    let deadline = Instant::now() + Duration::from_secs_f64(timeout.parse().expect("seconds"));
+    loop {
+        for key in keys {
+            let _no_script = lua.lock().expect("no panic");
+            let element = ask(redis, &redis::cmd("LPOP").arg(key).get_packed_command())?;
+            if element != b"$-1\r\n" {
+                let header = format!("*2\r\n${}\r\n{key}\r\n", key.len());
+                return Ok([header.into_bytes(), element].concat());
+            }
+        }
+        if Instant::now() >= deadline {
+            return Ok(b"*-1\r\n".to_vec());
+        }
+        thread::sleep(Duration::from_millis(10));
     }
 }
 
