@@ -92,6 +92,24 @@ fn the_proxy_forwards_injects_faults_and_counts_connections() {
     assert_eq!(client.get("a").as_deref(), Some("2"));
 }
 
+/// Each direction of a connection has its own thread, which may not run while the fault lasts.
+#[test]
+fn a_brief_reset_closes_open_connections_and_spares_later_ones() {
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    let path = proxy.url().trim_start_matches("unix://");
+    for _ in 0..50 {
+        let mut stream = UnixStream::connect(path).expect("proxy");
+        stream.set_read_timeout(Some(SOON)).expect("a socket");
+        stream.write_all(b"PING\r\n").expect("a request");
+        let mut reply = [0; 7];
+        stream.read_exact(&mut reply).expect("a reply");
+        proxy.set(Mode::Reset);
+        proxy.set(Mode::Pass);
+        assert_eq!(stream.read(&mut reply).expect("a closed connection"), 0);
+    }
+}
+
 #[test]
 fn a_query_that_a_signal_interrupts_is_executed_once() {
     // Without a handler, the signal would not interrupt anything.

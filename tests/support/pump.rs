@@ -67,6 +67,8 @@ pub(super) struct ProxyState {
 pub(super) struct Phase {
     /// `None`: the proxy was dropped.
     mode: Option<Mode>,
+    /// How many connections had been accepted when the last [`Mode::Reset`] ended.
+    reset_connections: usize,
     /// Becomes readable, and stays so, when this phase ends.
     over: EventFd,
 }
@@ -74,7 +76,7 @@ pub(super) struct Phase {
 impl Default for ProxyState {
     fn default() -> Self {
         Self {
-            phase: Mutex::new(Phase::new(Some(Mode::Pass))),
+            phase: Mutex::new(Phase::new(Some(Mode::Pass), 0)),
             replaced: Mutex::default(),
             seen: Mutex::default(),
         }
@@ -83,15 +85,21 @@ impl Default for ProxyState {
 
 impl ProxyState {
     pub(super) fn set(&self, mode: Mode) {
-        self.begin(Phase::new(Some(mode)));
+        self.begin(Some(mode));
     }
 
     pub(super) fn close(&self) {
-        self.begin(Phase::new(None));
+        self.begin(None);
     }
 
-    fn begin(&self, phase: Arc<Phase>) {
-        let before = std::mem::replace(&mut *self.phase.lock().expect("not poisoned"), phase);
+    fn begin(&self, mode: Option<Mode>) {
+        let mut phase = self.phase.lock().expect("not poisoned");
+        let reset_connections = match phase.mode {
+            Some(Mode::Reset) => self.seen.lock().expect("not poisoned").connections,
+            _ => phase.reset_connections,
+        };
+        let before = std::mem::replace(&mut *phase, Phase::new(mode, reset_connections));
+        drop(phase);
         before.over.write(1).expect("an eventfd");
     }
 
@@ -117,9 +125,15 @@ impl ProxyState {
 }
 
 impl Phase {
-    fn new(mode: Option<Mode>) -> Arc<Self> {
+    fn new(mode: Option<Mode>, reset_connections: usize) -> Arc<Self> {
         let over = EventFd::from_flags(EfdFlags::EFD_CLOEXEC).expect("an eventfd");
-        Arc::new(Self { mode, over })
+        Arc::new(Self { mode, reset_connections, over })
+    }
+
+    /// Whether `connection` must be reset. That outlasts the fault, because a connection would hang
+    /// if only one of its two threads had noticed.
+    fn resets(&self, connection: &Connection) -> bool {
+        self.mode == Some(Mode::Reset) || connection.number <= self.reset_connections
     }
 
     /// The proxy was dropped.
@@ -186,7 +200,7 @@ impl Connection {
         let mut buffer = [0; 16 * 1024];
         loop {
             let phase = self.state.phase();
-            if matches!(phase.mode, None | Some(Mode::Reset)) {
+            if phase.is_closed() || phase.resets(self) {
                 break;
             }
             if !phase.wait_readable(from) {
@@ -204,7 +218,7 @@ impl Connection {
     }
 
     fn end(&self, from: &Socket, to: &Socket) {
-        if self.state.phase().mode == Some(Mode::Reset) {
+        if self.state.phase().resets(self) {
             // Closing with a linger of zero sends RST; the other direction's thread closes too.
             let _ = from.set_linger(Some(Duration::ZERO));
             let _ = to.set_linger(Some(Duration::ZERO));
@@ -248,6 +262,8 @@ impl Connection {
         self.client_is_sending.store(false, Ordering::Relaxed);
         let mut client = client;
         match phase.mode {
+            // The mode changed during the read. A reset discards data in transit.
+            _ if phase.resets(self) => Err(io::ErrorKind::ConnectionReset.into()),
             // A real stream cannot skip bytes, so the connection must end after a dropped reply.
             Some(Mode::DropReplies) => {
                 phase.wait_for_end(None);
@@ -259,8 +275,6 @@ impl Connection {
                 phase.wait_for_end(Some(length));
                 client.write_all(bytes)
             }
-            // The mode changed during the read. A reset discards data in transit.
-            Some(Mode::Reset) => Err(io::ErrorKind::ConnectionReset.into()),
             _ => client.write_all(bytes),
         }
     }
