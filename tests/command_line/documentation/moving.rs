@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal::SIGTERM;
 
+use super::steps::{save_commands, words};
 use super::{blocks, section};
 use crate::support::client::Client;
 use crate::support::configured::ConfiguredServer;
@@ -345,13 +346,6 @@ fn the_new_server_restarts_as_a_master_although_its_config_was_rewritten_during_
     }
 }
 
-/// The commands of the manual that save a change on a server with an ACL file.
-fn commands_that_save() -> Vec<String> {
-    let text = section("docs/redis/tls-and-acl.md", "Save a change");
-    let saves = |code: &&str| ["CONFIG REWRITE", "ACL SAVE"].contains(code);
-    text.split('`').filter(saves).map(Into::into).collect()
-}
-
 #[test]
 fn a_new_server_with_an_acl_file_has_its_users_and_needs_a_password_after_a_restart() {
     const LOG_IN: &str = "export REDISCLI_AUTH=admin";
@@ -373,8 +367,8 @@ fn a_new_server_with_an_acl_file_has_its_users_and_needs_a_password_after_a_rest
         server.redis = Client::new(server.url(), Some("admin".into()));
     }
     assert!(advice.contains("(tls-and-acl.md#save-a-change)"), "{advice}");
-    for command in commands_that_save() {
-        site.new.redis.send(&command.split(' ').collect::<Vec<_>>());
+    for command in save_commands(true) {
+        site.new.redis.send(&words(&command));
     }
     for line in steps(&["Move to another Redis", "If the URL changes"]) {
         if line == "hand_over" {
