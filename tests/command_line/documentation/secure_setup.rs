@@ -135,6 +135,7 @@ fn after_the_complete_setup_and_a_restart_a_replica_is_closed_and_replicates() {
     let Some(files) = certificates_for_setup() else { return };
     let master = FreshServer::start(false, "");
     let replica = FreshServer::start(false, &format!("replicaof 127.0.0.1 {}", master.port));
+    wait_for_first_sync(&master.server, &replica.server);
     let mut servers = [master, replica];
     for fresh in &mut servers {
         fresh.follow_setup(&files);
@@ -142,6 +143,20 @@ fn after_the_complete_setup_and_a_restart_a_replica_is_closed_and_replicates() {
         fresh.assert_closed();
     }
     wait_until("the replica is up", SOON, || servers[1].server.reports("master_link_status:up"));
+}
+
+/// Both servers fork for the sync. `CONFIG SET bind` fails until the child has closed the listening
+/// socket.
+fn wait_for_first_sync(master: &ConfiguredServer, replica: &ConfiguredServer) {
+    for (server, fact) in [
+        (replica, "master_link_status:up"),
+        (replica, "aof_enabled:1"),
+        (replica, "aof_rewrite_scheduled:0"),
+        (replica, "aof_rewrite_in_progress:0"),
+        (master, "rdb_bgsave_in_progress:0"),
+    ] {
+        wait_until(fact, SOON, || server.reports(fact));
+    }
 }
 
 /// These are the steps of the manual up to 1.8.1, and the reason for "Test whether Redis is open".
