@@ -295,3 +295,35 @@ fn a_new_line_has_the_time_limit_and_its_messages_name_the_lock() {
     server.kill();
     start("-n").stderr_contains(&format!("{job} was not run")).expect_status(69);
 }
+
+#[test]
+fn a_line_that_follows_the_remark_on_flock_skips_a_start_and_raises_no_alert() {
+    const REMARK: &str = "write -n -E 0 in place of --schedule and its value";
+    let waits = convert("* * * * * flock lock sleep 600\n");
+    waits.check(!waits.stderr_text().contains(REMARK), "no remark");
+    let outcome = convert("* * * * * flock -n lock sleep 600\n");
+    let line = outcome.stdout_text().replace("--schedule '* * * * *'", "-n -E 0");
+    outcome.any_output().stderr_contains(REMARK).expect_status(0);
+    super::check_crontab::check(&line).expect_status(0);
+
+    let (server, hosts) = (Server::start(), [JobDir::new(), JobDir::new()]);
+    let start = |host: &JobDir| {
+        let run = Run::of("sh", ["-c", &command_of(&line)]).in_dir(host.path());
+        run.env("REDLOCK_RUN_URL", server.url()).spawn()
+    };
+    let _first = start(&hosts[0]);
+    hosts[0].one("sleep");
+    start(&hosts[1]).finish().expect_status(0);
+    Run::on(&server, ["status", "--failed", "--overdue"]).finish().expect_status(0);
+}
+
+#[test]
+fn a_configuration_agent_is_converted_with_a_remark_whose_hint_keeps_it_on_every_host() {
+    let old = "0 * * * * puppet agent --onetime";
+    let outcome = convert(old);
+    let remarks = outcome.stderr_text();
+    outcome.stdout_contains("--key shop-puppet-").stderr_contains("host-specific").expect_status(0);
+    let (_, hint) = remarks.split_once("end its old line with ").expect("the hint");
+    let marked = format!("{old} {}\n", hint.split('\'').nth(1).expect("the mark"));
+    convert(&marked).stdout(&marked).stderr("redlock-run: no job was converted\n").expect_status(0);
+}
