@@ -73,6 +73,8 @@ mod rerun;
 mod schedule_spelling;
 /// No message shows a secret.
 mod secrets;
+/// A failed login while the config file is not read.
+mod skipped_config;
 /// `status`: holders and past runs.
 mod status;
 /// Checks and metrics.
