@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use crate::support::certificates::Certificates;
-use crate::support::{Outcome, Run, container};
+use crate::support::{Outcome, Run, container, skip, tools};
 
 /// `make NAME SUBJECT CURVE OPTION…` writes a self-signed certificate. `leaf` writes one that the CA
 /// has signed, and takes the host and the CA flag before its options.
@@ -27,6 +27,12 @@ make ca /O=Acme/CN=CA P-256
 leaf server /CN=redis P-256 IP:127.0.0.1 FALSE
 leaf client /CN=client P-256 DNS:client FALSE
 "#;
+
+/// The server's own certificate is valid.
+const EXPIRED_INTERMEDIATE: &str = "leaf middle /CN=middle P-256 DNS:middle TRUE -days -1
+mv ca.crt root.crt; cp middle.crt ca.crt; cp middle.key ca.key
+leaf server /CN=redis P-256 IP:127.0.0.1 FALSE
+cat middle.crt >>server.crt; mv root.crt ca.crt";
 
 fn shell(files: &Certificates, script: &str) -> Run {
     Run::of("sh", ["-c", script]).in_dir(Path::new(&files.file("")))
@@ -61,6 +67,9 @@ fn each_unusable_certificate_gets_its_cause() {
         // A subject that is only a part of the issuer does not make a certificate self-signed.
         ("leaf server /O=Acme P-256 DNS:other FALSE", 77, "is for other, not for"),
         ("leaf server /CN=CA P-256 DNS:other FALSE", 77, "is for other, not for"),
+        ("leaf server /CN=redis P-256 email:a@b,URI:c:d,DNS:other FALSE", 77, "is for other, not"),
+        ("leaf server /CN=redis P-256 email:a@b FALSE", 77, "names no host"),
+        (EXPIRED_INTERMEDIATE, 77, "or one in its chain, has expired"),
         ("make server /CN=redis P-256", 77, "is self-signed"),
         ("leaf client /CN=client P-521 DNS:client FALSE", 78, "unsupported private key"),
         (
@@ -84,6 +93,46 @@ fn a_private_key_stays_private_when_it_is_decoded_as_the_hint_says() {
     let mode = fs::metadata(files.file("COPY")).expect("the copy").permissions().mode();
     assert_eq!(mode & 0o777, 0o640);
     run_with(&files, "COPY").stdout("ran\n").expect_status(0);
+}
+
+#[test]
+fn the_hint_decodes_a_read_only_key_for_a_user_other_than_root() {
+    let Some(files) = certificates_after("base64 client.key >FILE; chmod 400 FILE") else { return };
+    let refusal = run_with(&files, "FILE").stderr_text();
+    let command = refusal.split_once("decode it: ").expect("a hint").1;
+    // Without its capabilities, root is bound by a file's mode as any owner is.
+    let mut words = vec!["setpriv", "--bounding-set=-all", "--inh-caps=-all", "sh", "-c", command];
+    if !nix::unistd::geteuid().is_root() {
+        words.drain(..3);
+    } else if tools::find("setpriv").is_none() {
+        return;
+    }
+    Run::of(words[0], &words[1..]).in_dir(Path::new(&files.file(""))).finish().expect_status(0);
+    let mode = fs::metadata(files.file("COPY")).expect("the copy").permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+    run_with(&files, "COPY").stdout("ran\n").expect_status(0);
+}
+
+#[test]
+fn an_untrusted_authority_of_version_1_is_accepted_once_it_is_passed_as_the_hint_says() {
+    let Some(files) = certificates_after(
+        "mv ca.crt other.crt
+        openssl req -new -key ca.key -subj /CN=old | openssl x509 -req -signkey ca.key -out ca.crt
+        leaf server /CN=redis P-256 IP:127.0.0.1 FALSE
+        cat ca.crt >>server.crt",
+    ) else {
+        return;
+    };
+    if shell(&files, "openssl x509 -text -in ca.crt | grep 'Version: 1'").finish().code() != Some(0)
+    {
+        return skip("this openssl makes no certificate of version 1");
+    }
+    let (_server, url) = files.server("server", &[]);
+    let trusting =
+        |file| shell(&files, &format!("redlock-run -u {url} --cacert {file} -k job true"));
+    let refusal = trusting("other.crt").finish().stderr_contains("or one in its chain, is X.509");
+    refusal.stderr_contains("authority's certificate, pass it with --cacert").expect_status(77);
+    trusting("ca.crt").finish().expect_status(0);
 }
 
 #[test]

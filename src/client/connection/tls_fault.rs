@@ -46,7 +46,8 @@ fn fault_from_tls_error(error: &Error) -> Fault {
     Fault::new(FaultKind::Untrusted, escape(text.as_bytes())).with_hint(hint)
 }
 
-/// Returns why the server's certificate was rejected, and a hint.
+/// Returns why the server's certificate was rejected, and a hint. The verifier does not say which
+/// certificate of the chain an error is about.
 fn explain_invalid_certificate(cause: &CertificateError) -> (String, &'static str) {
     use CertificateError::{
         ApplicationVerificationFailure, BadSignature, Expired, ExpiredContext,
@@ -70,24 +71,25 @@ fn explain_invalid_certificate(cause: &CertificateError) -> (String, &'static st
             return explain_wrong_name(expected, presented);
         }
         (Expired | ExpiredContext { .. }, _) => (
-            "its certificate has expired",
-            "renew the server's certificate, or check this host's clock",
+            "its certificate, or one in its chain, has expired",
+            "renew the expired certificate, or check this host's clock",
         ),
         (NotValidYet | NotValidYetContext { .. }, _) => {
-            ("its certificate is not valid yet", "check this host's clock")
+            ("its certificate, or one in its chain, is not valid yet", "check this host's clock")
         }
         (
             UnsupportedSignatureAlgorithmContext { .. }
             | UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
             _,
         ) => (
-            "its certificate is signed with an unsupported algorithm",
+            "its certificate, or one in its chain, is signed with an unsupported algorithm",
             "sign it again with SHA-256, by an authority whose key is RSA, P-256 or P-384",
         ),
         (_, Some(webpki::Error::UnsupportedCertVersion)) => (
-            "its certificate is X.509 version 1, but only version 3 is supported",
-            "sign it again with an extension: openssl x509 -req -extfile FILE, where FILE has \
-             subjectAltName=DNS:HOST or subjectAltName=IP:ADDRESS",
+            "its certificate, or one in its chain, is X.509 version 1, but only version 3 is supported",
+            "if that is the authority's certificate, pass it with --cacert FILE\n\
+             otherwise sign it again with an extension: openssl x509 -req -extfile FILE, where \
+             FILE has subjectAltName=DNS:HOST or subjectAltName=IP:ADDRESS",
         ),
         (_, Some(webpki::Error::CaUsedAsEndEntity)) => (
             "its certificate is marked as an authority (CA:TRUE)",
@@ -103,16 +105,20 @@ fn explain_invalid_certificate(cause: &CertificateError) -> (String, &'static st
     (text.to_owned(), hint)
 }
 
-/// Each of the `presented` names is formatted as `DnsName("h")` or `IpAddress(::1)`.
+/// Returns the DNS name or IP address in one of a certificate's names, which the verifier formats as
+/// `DnsName("h")` or `IpAddress(::1)`. Returns `None` for a name of another kind, such as a URI.
+fn host_in(presented: &str) -> Option<&str> {
+    let dns_name = || presented.strip_prefix("DnsName(\"")?.strip_suffix("\")");
+    dns_name().or_else(|| presented.strip_prefix("IpAddress(")?.strip_suffix(')'))
+}
+
 fn explain_wrong_name(expected: &ServerName<'_>, presented: &[String]) -> (String, &'static str) {
-    let names: Vec<_> = presented
-        .iter()
-        .filter_map(|shown| shown.split(['(', ')', '"']).filter(|part| !part.is_empty()).nth(1))
-        .collect();
+    let names: Vec<_> = presented.iter().filter_map(|name| host_in(name)).collect();
     let host = expected.to_str();
     if names.is_empty() {
         (
-            "its certificate names no host: it has no subjectAltName, and a CN does not count"
+            "its certificate names no host: it has no subjectAltName with a DNS name or an IP \
+             address, and a CN does not count"
                 .to_owned(),
             "copy that certificate from the server, and pass it with --cacert FILE",
         )
