@@ -42,6 +42,12 @@ fn the_spellings_of_other_crons_have_the_ticks_of_the_usual_spelling() {
         ("0 3 * * monday", "0 3 * * 1"),
         ("0 3 * * Tues-THURSDAY,sunday", "0 3 * * 0,2-4"),
         ("0 3 1 january,Sept *", "0 3 1 1,9 *"),
+        // Kubernetes ends a step without a range on Saturday.
+        ("0 3 * * 1/2", "0 3 * * 1,3,5"),
+        ("0 3 * * fri/2", "0 3 * * 5"),
+        ("0 3 * * 0/2", "0 3 * * 0,2,4,6"),
+        ("0 3 * * 7/2", "0 3 * * 0"),
+        ("0 3 * * 1-7/2", "0 3 * * 0,1,3,5"),
         // These were accepted before, and keep their meaning.
         ("0 3 1-31 * 1-5", "0 3 * * *"),
         ("0 3 13 * 0-6", "0 3 * * *"),
