@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 
 use super::healthy_job::HealthyJob;
 use super::partitions::{SentinelNetwork, Timeouts, start_cluster_with};
-use crate::support::jobs::KEY;
+use crate::support::jobs::{KEY, SLEEPS};
 use crate::support::network::{self, Network};
 use crate::support::sentinels::{MASTER, Sentinel, SentinelGroup, at};
+use crate::support::wait::{SOON, wait_for};
 use crate::support::{Run, Server, stalls};
 
 const WARNING: &str = "can terminate all jobs without --ttl";
+const ONE_REPLICA: &str = "only one replica can be promoted";
 
 struct ConfigFile(PathBuf);
 
@@ -71,6 +73,12 @@ fn assert_no_warning(check: Run) {
         .check(findings.contains("a lock was taken") && !findings.contains(WARNING), "no warning");
 }
 
+fn set_down_after(watched: &SentinelGroup, millis: &str) {
+    for sentinel in &watched.sentinels {
+        sentinel.redis.send(&["SENTINEL", "SET", MASTER, "down-after-milliseconds", millis]);
+    }
+}
+
 /// The rest of the line behind `mark`.
 #[track_caller]
 fn behind<'a>(text: &'a str, mark: &str) -> &'a str {
@@ -115,10 +123,8 @@ impl Death {
 
 #[test]
 fn check_warns_of_the_default_lease_until_either_hint_is_followed() {
-    let watched = SentinelGroup::start(1, None, None);
-    for sentinel in &watched.sentinels {
-        sentinel.redis.send(&["SENTINEL", "SET", MASTER, "down-after-milliseconds", "30000"]);
-    }
+    let watched = SentinelGroup::start(2, None, None);
+    set_down_after(&watched, "30000");
     let file = || ConfigFile::for_sentinels(watched.servers[0].dir(), &watched.urls());
     Remedy::LongerLease.apply(&file(), &watched.sentinels);
 
@@ -126,11 +132,81 @@ fn check_warns_of_the_default_lease_until_either_hint_is_followed() {
     let by_variable = || at(&watched.urls(), &["check"]);
     for check in [by_variable(), file().call(&["check"]).env("REDLOCK_RUN_TTL", "49s")] {
         let findings = check.finish().stdout_text();
-        assert_eq!(behind(&findings, "for all jobs: "), "REDLOCK_RUN_TTL=60s");
+        assert_eq!(behind(&findings, "for all jobs: "), "REDLOCK_RUN_TTL=75s");
+        assert!(!findings.contains(ONE_REPLICA), "{findings}");
     }
-    assert_no_warning(by_variable().env("REDLOCK_RUN_TTL", "60s"));
+    assert_no_warning(by_variable().env("REDLOCK_RUN_TTL", "50s"));
 
     Remedy::EarlierFailover.apply(&file(), &watched.sentinels);
+}
+
+#[test]
+fn check_needs_a_longer_lease_if_only_one_replica_can_be_promoted() {
+    let watched = SentinelGroup::start_with(&[&[], &["--replica-priority", "0"]], None, None);
+    set_down_after(&watched, "10000");
+    let check = |lease| at(&watched.urls(), &["check"]).env("REDLOCK_RUN_TTL", lease);
+    at(&watched.urls(), &["-q", "-k", KEY, "true"]).finish().any_output().expect_status(0);
+    let findings = wait_for("the Sentinels have read the priority", SOON, || {
+        Some(check("30s").finish().stdout_text()).filter(|text| text.contains(ONE_REPLICA))
+    });
+    assert_eq!(behind(&findings, "for all jobs: "), "REDLOCK_RUN_TTL=55s");
+    assert!(!findings.contains("SENTINEL SET"), "no lower setting would help: {findings}");
+    check("49s").finish().stdout_contains("down-after-milliseconds 9000").expect_status(1);
+    assert_no_warning(check("50s"));
+}
+
+#[test]
+fn the_manual_the_man_page_and_the_template_advise_the_lease_of_check() {
+    let manual = include_str!("../../docs/redis/high-availability.md");
+    let template = include_str!("../../packaging/redlock-run.conf");
+    let watched = SentinelGroup::start(0, None, None);
+    let advice = |down_after| {
+        set_down_after(&watched, down_after);
+        let findings = at(&watched.urls(), &["check"]).finish().stdout_text();
+        let line = behind(&findings, "for all jobs: ").to_owned();
+        let row = behind(manual, &format!("| Sentinel, `down-after-milliseconds {down_after}`"));
+        assert!(row.contains(&line), "{row}");
+        line
+    };
+    advice("60000");
+    let line = advice("30000");
+    assert!(template.contains(&line), "{line}");
+    let by_default = format!("({} by default)", behind(&line, "="));
+    assert!(include_str!("../../src/subcommands/man/redis.txt").contains(&by_default));
+}
+
+/// The old master is then the only replica, so nothing is confirmed until it has been demoted and has
+/// synced. A job with the default lease shows that the trial has hit that case.
+#[test]
+#[ignore = "make test-slow"]
+fn slow_with_one_replica_the_advised_lease_survives_a_master_that_returns_after_the_promotion() {
+    stalls::until_conclusive(|| {
+        let mut watched = SentinelGroup::start(1, None, None);
+        set_down_after(&watched, "10000");
+        watched.servers[1].redis.send(&["CONFIG", "SET", "repl-diskless-sync-delay", "5"]);
+        let file = ConfigFile::for_sentinels(watched.servers[0].dir(), &watched.urls());
+        let mut default_lease = file.call(&["-k", "other", "-c", SLEEPS]).spawn();
+        default_lease.job();
+        file.call(&["check"]).finish().stdout_contains(ONE_REPLICA).expect_status(1);
+        Remedy::LongerLease.apply(&file, &watched.sentinels);
+        let call = |args: &[&str]| file.call(args);
+        let mut job = HealthyJob::start(&call, &watched.servers[0], &[]);
+
+        let lease = Duration::from_millis(watched.servers[0].redis.pttl(KEY).unsigned_abs());
+        watched.servers[0].kill();
+        let died = Instant::now();
+        // A split vote takes longer than the advice allows for.
+        std::iter::repeat_with(|| sleep(Duration::from_millis(100)))
+            .take_while(|()| died.elapsed() < Duration::from_secs(15))
+            .find(|()| watched.master() == Some(1))?;
+        sleep(Duration::from_secs(1));
+        watched.servers[0].start_again();
+        job.run.keeps_running(lease.saturating_sub(died.elapsed()));
+        job.assert_survives(&watched.servers[1]);
+        default_lease.status()?;
+        default_lease.finish().any_output().expect_status(79);
+        Some(())
+    });
 }
 
 /// The first three hosts have a server each, and the other three a Sentinel.

@@ -1,6 +1,6 @@
 //! The part of `check` that examines the Sentinels.
 
-use super::lease::check_lease_against_failover;
+use super::lease::{FailoverKind, check_lease_against_failover};
 use super::{CheckReport, FindingSeverity};
 use crate::client::{Endpoint, Nodes};
 use crate::config::DefaultTtl;
@@ -18,7 +18,8 @@ pub(super) fn check_sentinels(
             for warning in found.warnings {
                 report.warn("sentinels", warning);
             }
-            check_lease_against_failover(default_ttl, master, found.down_after, report);
+            let kind = FailoverKind::with_promotable_replicas(found.promotable_replicas);
+            check_lease_against_failover(default_ttl, master, found.down_after, kind, report);
         }
         Some(Err(fault)) => {
             report.add_finding(FindingSeverity::CannotTell, "sentinels", fault.text, "");
