@@ -273,3 +273,14 @@ fn a_test_program_is_selected_like_any_other_test() {
         assert_eq!(program::passes_filters("fuzz", &words), is_selected, "{args}");
     }
 }
+
+/// Python stands in for another test program.
+#[test]
+fn a_free_port_is_reserved_against_other_test_programs() {
+    let Some(python) = crate::support::tools::python() else { return };
+    let reserve = "import fcntl, sys\n\
+        fcntl.lockf(open('/dev/zero', 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, int(sys.argv[1]))";
+    let port = crate::support::server::free_port().to_string();
+    let outcome = Run::of(python, ["-c", reserve, &port]).finish();
+    outcome.stderr_contains("BlockingIOError").expect_status(1);
+}

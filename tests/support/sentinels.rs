@@ -74,8 +74,14 @@ impl Sentinel {
 
     /// Restarts the Sentinel. It keeps the addresses of the servers, but not what they told it.
     pub(crate) fn restart(&mut self) {
+        self.restart_after(|_| {});
+    }
+
+    /// Like `restart`, and calls `change` with the config file while the Sentinel is down.
+    pub(crate) fn restart_after(&mut self, change: impl FnOnce(&Path)) {
         self.child.kill().expect("it is our child");
         self.child.wait().expect("it is our child");
+        change(&self.config_file);
         self.child = Self::spawn(&self.config_file);
     }
 

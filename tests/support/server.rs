@@ -9,6 +9,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -65,11 +68,9 @@ impl Server {
         Self::launch(program(), Some(free_port()), args, None)
     }
 
-    /// Like `start_on_port`, for a member of a cluster. Before Redis 7, its bus is always on the
-    /// port plus 10,000.
+    /// Like `start_on_port`, for a member of a cluster.
     pub(crate) fn start_in_cluster(args: &[&str]) -> Self {
-        let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", port + BUS_OFFSET)).is_ok();
-        let port = std::iter::repeat_with(free_port).find(is_free);
+        let port = Some(free_cluster_port());
         Self::launch(program(), port, &[&["--cluster-enabled", "yes"], args].concat(), None)
     }
 
@@ -266,16 +267,35 @@ pub(crate) fn has(state: &str) -> bool {
     !old
 }
 
-/// A port that stays free until it is used: each call returns a different one, and even the bus
-/// that may belong to it is below the ephemeral range.
+/// A port that stays free until it is used: each call returns a different one, also across test
+/// programs, and even the bus that may belong to it is below the ephemeral range.
 pub(crate) fn free_port() -> u16 {
     static USED: AtomicU32 = AtomicU32::new(0);
-    loop {
-        // The pid gives concurrent test programs different starting points.
-        let number = std::process::id().wrapping_mul(101) + USED.fetch_add(1, Ordering::Relaxed);
-        let port = 10_000 + u16::try_from(number % u32::from(BUS_OFFSET)).expect("a remainder");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    // The pid gives concurrent test programs different starting points.
+    let next = || std::process::id().wrapping_mul(101) + USED.fetch_add(1, Ordering::Relaxed);
+    let port = |number| 10_000 + u16::try_from(number % u32::from(BUS_OFFSET)).expect("a port");
+    let is_free = |port: &u16| reserve(*port) && TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    (0..BUS_OFFSET).map(|_| port(next())).find(is_free).expect("a free port")
+}
+
+/// A free port whose cluster bus is free too. Before Redis 7, that is always on the port plus 10,000.
+pub(crate) fn free_cluster_port() -> u16 {
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", port + BUS_OFFSET)).is_ok();
+    std::iter::repeat_with(free_port).find(is_free).expect("an endless search")
+}
+
+/// Reserves `port` until this program exits. Returns false if another test program has done so.
+///
+/// Each port is a locked byte of /dev/zero, which all users can lock and nobody has to remove.
+fn reserve(port: u16) -> bool {
+    static PORTS: LazyLock<File> =
+        LazyLock::new(|| File::options().write(true).open("/dev/zero").expect("/dev/zero"));
+    let byte = libc::flock {
+        l_type: libc::F_WRLCK.try_into().expect("a small constant"),
+        l_whence: 0,
+        l_start: port.into(),
+        l_len: 1,
+        l_pid: 0,
+    };
+    fcntl(&*PORTS, FcntlArg::F_OFD_SETLK(&byte)) != Err(Errno::EAGAIN)
 }
