@@ -220,7 +220,7 @@ fn the_viewer_sees_the_other_locks_too_with_or_without_asking() {
         at(&cluster.url(0), &["-k", key, "true"]).finish().expect_status(0);
     }
     cluster.open_slot("jobs:z", other_master(&cluster, "jobs:z"));
-    let url = cluster.url(0).replace("//", "//viewer:PASSWORD@");
+    let url = cluster.url(0).replace("//", "//viewer:VIEWER_PASSWORD@");
     for permission in ["+asking", "-asking"] {
         cluster.send_to_all(&format!("ACL SETUSER viewer {permission}"));
         let outcome = at(&url, &["status"]).finish().stdout_contains("jobs:a\tfree\tok");

@@ -23,7 +23,8 @@ fn shared_server(count: usize) -> Option<Server> {
 }
 
 fn as_viewer(server: &Server, args: &[&str]) -> Run {
-    Run::on(server, [args, &["--user", "viewer"]].concat()).env("REDLOCK_RUN_PASSWORD", "PASSWORD")
+    Run::on(server, [args, &["--user", "viewer"]].concat())
+        .env("REDLOCK_RUN_PASSWORD", "VIEWER_PASSWORD")
 }
 
 #[test]

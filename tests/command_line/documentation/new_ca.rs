@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use super::section;
-use super::steps::{ROTATION_PAGE, command_in, words};
+use super::steps::{ROTATION_PAGE, code_in, command_in, words};
 use crate::support::certificates::Certificates;
 use crate::support::configured::ConfiguredServer;
 use crate::support::flavour::Flavour;
@@ -139,9 +139,12 @@ impl Deployment {
     /// Closes all connections, and waits until the replica, the Sentinel and the holder are back.
     fn assert_all_reconnect(&self, step: &str) {
         let [master, replica] = [0, 1].map(|index| &self.servers[index].redis);
+        let text = section(ROTATION_PAGE, "Change the CA");
+        let kills: Vec<_> = code_in(&text).filter(|it| it.starts_with("CLIENT KILL")).collect();
+        assert_eq!(kills.len(), 3, "normal, pubsub and replica connections");
         for server in [master, replica, &self.sentinel.redis] {
-            for kind in ["normal", "pubsub", "replica"] {
-                server.send(&["CLIENT", "KILL", "TYPE", kind]);
+            for kill in &kills {
+                server.send(&words(kill));
             }
         }
         let wait = |what: &str, condition: &mut dyn FnMut() -> bool| {

@@ -5,11 +5,12 @@ use std::time::Duration;
 use super::section;
 use super::steps::{ROTATION_PAGE, command_in, save_commands, words};
 use crate::support::configured::ConfiguredServer;
+use crate::support::flavour::Flavour;
 use crate::support::jobs::KEY;
 use crate::support::sentinels::{MASTER, Sentinel};
 use crate::support::server::free_port;
 use crate::support::wait::SOON;
-use crate::support::{Client, JobDir, Run, Running, wait_until};
+use crate::support::{Client, JobDir, Run, Running, Server, wait_until};
 
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
 
@@ -208,4 +209,19 @@ fn slow_a_job_survives_a_new_password_a_failover_and_a_restart_with_sentinel() {
             deployment.assert_holder_reconnects(1);
         }
     });
+}
+
+#[test]
+fn without_a_config_file_the_saved_first_step_keeps_both_passwords_and_all_permissions() {
+    if !Flavour::Redis6_2.needed_to("restrict a user's channels") {
+        return;
+    }
+    let options = command("--user", "default").replace('\'', "");
+    let server = Server::start_on_port_with_password(&words(&options), Some("OLD"));
+    for password in ["OLD", "NEW"] {
+        let run = Run::on(&server, ["-k", KEY, "true"]).env("REDLOCK_RUN_PASSWORD", password);
+        run.finish().expect_status(0);
+    }
+    server.redis.send(&["PUBLISH", "__sentinel__:hello", ""]);
+    Run::on(&server, ["-k", KEY, "true"]).finish().any_output().expect_status(77);
 }

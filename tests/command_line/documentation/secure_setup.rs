@@ -159,6 +159,14 @@ fn wait_for_first_sync(master: &ConfiguredServer, replica: &ConfiguredServer) {
     }
 }
 
+/// On Redis 6.2, a `bind` of any address turns protected mode off.
+#[test]
+fn the_complete_setup_changes_bind_only_after_default_has_a_password() {
+    let text = section(SETUP_PAGE, "A complete setup");
+    let place = |start| code_in(&text).position(|code| code.starts_with(start)).expect(start);
+    assert!(place("ACL SETUSER default >") < place("CONFIG SET bind"));
+}
+
 /// These are the steps of the manual up to 1.8.1, and the reason for "Test whether Redis is open".
 #[test]
 fn requirepass_does_not_close_redis_after_a_user_was_saved_but_the_complete_setup_does() {
