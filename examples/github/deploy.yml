@@ -16,7 +16,7 @@ jobs:
           curl -fsSL https://files.example.com/redlock-run-VERSION-x86_64-linux.tar.gz |
             sudo tar -xz -C /usr/local/bin --strip-components=1 --wildcards --no-wildcards-match-slash '*/redlock-run'
       # exec: a cancelled job sends its signal to the shell alone. So it reaches redlock-run, and the lock is freed.
-      # --newest: this deployment is skipped if that of a later commit has started.
+      # To skip an outdated commit, see "Never deploy an older commit over a newer one" in docs/guide/deployments.md.
       - run: |
           : "${REDLOCK_RUN_URL:?the secret REDIS_URL is missing}"
-          exec redlock-run --wait 10m --newest "$(git show -s --format=%ct)" --key deploy-production -- ./deploy.sh
+          exec redlock-run --wait 10m --key deploy-production -- ./deploy.sh

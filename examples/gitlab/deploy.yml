@@ -9,5 +9,5 @@ deploy:
     REDLOCK_RUN_NOTE: $CI_JOB_URL
   script:
     - test "${REDLOCK_RUN_URL:?the variable REDIS_URL is missing}"
-    # --newest: this deployment is skipped if that of a later pipeline has started.
-    - redlock-run --wait 10m --newest "$CI_PIPELINE_IID" --key deploy-production -- ./deploy.sh
+    # To skip an outdated commit, see "Never deploy an older commit over a newer one" in docs/guide/deployments.md.
+    - redlock-run --wait 10m --key deploy-production -- ./deploy.sh

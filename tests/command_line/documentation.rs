@@ -9,6 +9,7 @@ mod new_ca;
 mod new_password;
 mod procedures;
 mod recipes;
+mod replicated_tls;
 mod secure_setup;
 mod server_hints;
 mod shape;
@@ -70,7 +71,7 @@ const STAND_INS: [(&str, &str); 6] = [
 /// A fenced code block: its language and its text.
 type Block = (String, String);
 
-fn blocks(text: &str) -> Vec<Block> {
+pub(crate) fn blocks(text: &str) -> Vec<Block> {
     let fenced = text.split("```").skip(1).step_by(2);
     fenced
         .filter_map(|block| block.split_once('\n'))
@@ -83,7 +84,7 @@ fn page(path: &str) -> String {
 }
 
 /// The text below `heading`, up to the next heading of any level.
-fn section(path: &str, heading: &str) -> String {
+pub(crate) fn section(path: &str, heading: &str) -> String {
     let text = page(path);
     let (_, below) =
         text.split_once(&format!("# {heading}\n")).unwrap_or_else(|| panic!("{path}: {heading}"));
@@ -91,7 +92,7 @@ fn section(path: &str, heading: &str) -> String {
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
-const PROCEDURES: [(&str, &str); 15] = [
+const PROCEDURES: [(&str, &str); 17] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
@@ -105,6 +106,8 @@ const PROCEDURES: [(&str, &str); 15] = [
     ("docs/guide/cron.md", "Run a job again"),
     ("docs/reference/schedules.md", "Name every job in the alert"),
     ("docs/reference/schedules.md", "Add or change a rare job"),
+    ("docs/redis/high-availability.md", "Several independent servers (Redlock)"),
+    ("docs/guide/recipes.md", "Run on the last day of the month"),
     ("docs/guide/recipes.md", "Report a failure in a pipeline"),
     ("docs/reference/commands.md", "Pause a daemon"),
 ];
@@ -158,7 +161,7 @@ impl Reader {
             ),
         );
         // A job that has run before.
-        server.redis.send(&["SET", "prod-web:fence", "1798226275225092", "EX", "600"]);
+        server.redis.send(&["SET", "prod-cron-web:fence", "1798226275225092", "EX", "600"]);
         std::os::unix::fs::symlink("/bin/sleep", dir.path().join("bin/nap")).expect("a link");
         Self { dir, server, zone: zone_at_three() }
     }

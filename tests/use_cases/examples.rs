@@ -16,6 +16,11 @@ pub(super) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(name)
 }
 
+/// A script of the queue example, for the list `tasks`.
+pub(super) fn queue_script(name: &str, args: &[&str]) -> Run {
+    Run::of(example("queue").join(name), args).env("QUEUE", "tasks")
+}
+
 /// The rest of the first line in `file` that contains `marker`.
 fn text_after(file: &str, marker: &str) -> String {
     let text = fs::read_to_string(example(file)).expect("the example");
@@ -114,7 +119,7 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
         let run = ci_step(file, &dir, 7).env("REDLOCK_RUN_URL", server.url());
         let mut step = run.in_own_process_group().spawn();
         let job = dir.one("sleep");
-        assert!(server.redis.exists("deploy-production:newest"), "{file}");
+        assert!(server.redis.exists("deploy-production"), "{file}");
         if to_the_group {
             let group = nix::unistd::Pid::from_raw(step.pid());
             nix::sys::signal::killpg(group, SIGTERM).expect("the process group to exist");
@@ -196,7 +201,7 @@ fn a_worker_pauses_after_a_task_that_failed() {
     server.redis.send(&["RPUSH", "tasks", "customer-7 invoice"]);
     let attempts =
         || fs::read_to_string(dir.path().join("began")).unwrap_or_default().lines().count();
-    let run = Run::of(example("queue/worker"), ["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
+    let run = queue_script("worker", &["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
     let _worker = run.in_dir(dir.path()).spawn();
     wait_until("the task has failed", SOON, || attempts() == 1);
     let since = Instant::now();
@@ -212,7 +217,7 @@ fn a_worker_logs_in_with_a_password_and_stops_when_it_is_refused() {
     let server = Server::start_on_port_with_password(&["--requirepass", "first"], Some("first"));
     let worker = |login: &str| {
         let url = format!("redis://{login}127.0.0.1:{}", server.port());
-        Run::of(example("queue/worker"), ["echo"]).env("REDLOCK_RUN_URL", url)
+        queue_script("worker", &["echo"]).env("REDLOCK_RUN_URL", url)
     };
     worker(":wrong@").finish().stderr_contains("WRONGPASS").expect_status(1);
     for (done, run) in
@@ -221,9 +226,11 @@ fn a_worker_logs_in_with_a_password_and_stops_when_it_is_refused() {
         server.redis.send(&["RPUSH", "tasks", "customer-7 invoice"]);
         let mut worker = run.spawn();
         wait_until("the task is done", SOON, || {
-            server.redis.query::<u64>(&["LLEN", "results"]) == done
+            server.redis.query::<u64>(&["LLEN", "tasks:results"]) == done
         });
-        wait_until("the lock is free", SOON, || !server.redis.exists("working-for:customer-7"));
+        wait_until("the lock is free", SOON, || {
+            !server.redis.exists("tasks:working-for:customer-7")
+        });
         server.redis.send(&["ACL", "SETUSER", "default", "-blmove"]);
         server.redis.send(&["CLIENT", "KILL", "TYPE", "normal"]);
         worker.finish().stderr_contains("NOPERM").expect_status(1);

@@ -30,3 +30,5 @@ mod real_programs;
 mod standby;
 /// Random histories, and what monitoring says of them.
 mod truth;
+/// Two projects that have copied the examples share one Redis.
+mod two_projects;

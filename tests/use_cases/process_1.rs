@@ -102,7 +102,10 @@ fn a_worker_exits_on_term_after_its_present_task() {
     let start = || {
         let run =
             container::init(&server, &[&example("queue/worker").display().to_string(), "./work"]);
-        run.env("REDLOCK_RUN_URL", server.tcp_url()).in_dir(dir.path()).spawn()
+        run.env("QUEUE", "tasks")
+            .env("REDLOCK_RUN_URL", server.tcp_url())
+            .in_dir(dir.path())
+            .spawn()
     };
     let mut idle = start();
     wait_until("the worker waits", SOON, || server.waiters() == 1);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal::SIGKILL;
 
-use super::examples::example;
+use super::examples::{example, queue_script};
 use crate::support::jobs::write_executable;
 use crate::support::rng::Rng;
 use crate::support::wait::{SOON, wait_until};
@@ -26,12 +26,12 @@ fn push(server: &Server, tasks: &[String]) {
 }
 
 fn start_worker(server: &Server, dir: &JobDir) -> Running {
-    let run = Run::of(example("queue/worker"), ["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
+    let run = queue_script("worker", &["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
     run.env("REDLOCK_RUN_TTL", "3s").in_dir(dir.path()).spawn()
 }
 
 fn results(server: &Server) -> Vec<String> {
-    server.redis.query(&["LRANGE", "results", "0", "-1"])
+    server.redis.query(&["LRANGE", "tasks:results", "0", "-1"])
 }
 
 /// The `tasks` of each customer, in their order.
@@ -80,7 +80,7 @@ fn two_customers_that_fail_slowly_do_not_starve_a_worker() {
     );
     push(&server, &["a 1", "b 1", "a 2", "c 1"].map(String::from));
     let _worker = start_worker(&server, &dir);
-    wait_until("the last task is done", SOON, || server.redis.exists("results"));
+    wait_until("the last task is done", SOON, || server.redis.exists("tasks:results"));
 }
 
 #[test]
@@ -104,11 +104,22 @@ fn without_a_program_no_task_is_run_as_a_command() {
     let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
     write_executable(&dir.path().join("task"), "#!/bin/sh\necho ran >ran\n", 0o755);
     push(&server, &["./task".into()]);
-    for (script, args) in [("queue/worker", &[][..]), ("queue/do-task", &["./task"])] {
-        let run = Run::of(example(script), args).env("REDLOCK_RUN_URL", server.tcp_url());
+    for (script, args) in [("worker", &[][..]), ("do-task", &["./task"])] {
+        let run = queue_script(script, args).env("REDLOCK_RUN_URL", server.tcp_url());
         let outcome = run.in_dir(dir.path()).finish();
         outcome.check(outcome.stderr_text().contains("name the program"), "the reason");
         outcome.check(outcome.code() != Some(0) && !dir.has("ran"), "a refusal");
+    }
+}
+
+#[test]
+fn a_worker_refuses_a_missing_or_mistyped_queue() {
+    let server = Server::start_on_port(&[]);
+    for queue in ["", "tasks\r", " tasks", "'tasks'", "\"tasks\""] {
+        let run = queue_script("worker", &["echo"]).env("REDLOCK_RUN_URL", server.tcp_url());
+        let outcome = run.env("QUEUE", queue).finish();
+        outcome.check(outcome.stderr_text().contains("QUEUE"), "the reason");
+        outcome.check(outcome.code() != Some(0), "a refusal");
     }
 }
 

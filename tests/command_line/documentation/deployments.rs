@@ -5,12 +5,12 @@ use std::fs;
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
 
 use super::recipes::{WORKS, let_finish, starts, wait_for_a_waiter, working};
-use super::{Reader, blocks, section};
+use super::{Reader, blocks, page, section};
 use crate::support::wait::SOON;
 use crate::support::wait_until;
 
 /// The lock of a job that has run on every reader's server.
-const JOB: &str = "prod-web";
+const JOB: &str = "prod-cron-web";
 
 /// What protects a logger in the manual's recipes.
 const IGNORES_SIGNALS: &str = r#"trap "" TERM INT;"#;
@@ -45,7 +45,7 @@ fn impatient(recipe: &str) -> String {
 #[test]
 fn two_deployments_take_turns_and_only_they_can_run_a_job_meanwhile() {
     let reader = Reader::new();
-    reader.server.redis.send(&["SET", "prod-cart", "data"]);
+    reader.server.redis.send(&["SET", "prod-cron-cart", "data"]);
     reader.put("deploy.sh", &format!("redlock-run -n -k {JOB} true || exit; {WORKS}"));
     let job = format!("redlock-run -qn -k {JOB} true");
     let first = working(&reader, &keep_jobs_out());
@@ -56,7 +56,7 @@ fn two_deployments_take_turns_and_only_they_can_run_a_job_meanwhile() {
     let_finish(&reader, [first, second]);
     assert_eq!(starts(&reader), 2);
     reader.run(&job).expect_status(0);
-    assert_eq!(reader.server.redis.get("prod-cart").as_deref(), Some("data"));
+    assert_eq!(reader.server.redis.get("prod-cron-cart").as_deref(), Some("data"));
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_failed_deployment_fails_its_step_and_blocks_nothing() {
         reader.put("deploy.sh", "exit 3");
         for shell in ["sh", "sh -eu", "bash", "bash -eu"] {
             reader.run(&format!("{shell} step")).any_output().expect_status(3);
-            assert!(!reader.server.redis.exists(JOB) && !reader.server.redis.exists("deploy"));
+            assert!(!reader.server.redis.exists(JOB) && !reader.server.redis.exists("deploy-web"));
         }
     }
 }
@@ -85,10 +85,10 @@ fn a_deployment_fails_while_redis_is_down() {
 #[test]
 fn a_deployment_leaves_a_colleagues_pause_alone() {
     let reader = Reader::new();
-    reader.run("redlock-run pause --for 2d --note audit prod-x").any_output().expect_status(0);
-    let pause = reader.server.redis.get("prod-x");
+    reader.run("redlock-run pause --for 2d --note audit prod-cron-x").any_output().expect_status(0);
+    let pause = reader.server.redis.get("prod-cron-x");
     reader.run(&impatient(&keep_jobs_out())).stderr_contains("(audit)").expect_status(75);
-    assert_eq!(reader.server.redis.get("prod-x"), pause);
+    assert_eq!(reader.server.redis.get("prod-cron-x"), pause);
     assert!(reader.calls().is_empty() && !reader.server.redis.exists(JOB));
 }
 
@@ -135,6 +135,24 @@ fn of_five_commits_only_the_first_and_the_newest_are_deployed() {
     }
     let_finish(&reader, pipelines);
     assert_eq!(reader.dir.read("deployed").lines().collect::<Vec<_>>(), ["1", "5"]);
+}
+
+#[test]
+fn a_step_of_the_single_script_can_take_its_lock_and_that_of_an_outer_run() {
+    let reference = blocks(&section("docs/reference/commands.md", "Never lose the token")).pop();
+    let manual = page("src/subcommands/man/examples.txt");
+    let in_manual = manual.split("\n\n").find(|block| block.contains("mktemp"));
+    for script in [&reference.expect("the script").1, in_manual.expect("the script")] {
+        let reader = Reader::new();
+        reader.put("script", script);
+        for step in ["deploy.sh", "test.sh", "deploy", "test"] {
+            reader.put(step, "redlock-run -n -k staging -- redlock-run -n -k outer -- echo ran");
+        }
+        for line in ["./script", "redlock-run -k outer ./script"] {
+            reader.run(line).stdout("ran\nran\n").expect_status(0);
+            assert!(!reader.server.redis.exists("staging"));
+        }
+    }
 }
 
 /// Stops a run of `script` whose output goes through a logger, and returns whether the roll-back got

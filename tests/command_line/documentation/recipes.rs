@@ -5,6 +5,7 @@ use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
 use super::{Reader, blocks, page, section};
+use crate::support::run::path_with_the_program;
 use crate::support::wait::SOON;
 use crate::support::{Running, tools, wait_until};
 
@@ -90,7 +91,8 @@ fn a_burst_of_triggers_causes_one_further_run() {
     let (reader, lines) = (Reader::new(), recipe("Collapse a burst of triggers"));
     reader.put("reindex", WORKS);
     let first = working(&reader, &lines);
-    let second = reader.shell(&lines).spawn();
+    // The recipe must override this limit, or the waiter would give up at once.
+    let second = reader.shell(&lines).env("REDLOCK_RUN_WAIT", "0").spawn();
     wait_for_a_waiter(&reader, "index");
     for _ in 0..3 {
         reader.run(&lines).any_output().expect_status(0);
@@ -190,19 +192,40 @@ fn a_failed_job_is_retried_at_each_later_start_until_it_succeeds() {
     assert_eq!(starts(&reader), 2);
 }
 
+/// Whatever today is, it is the wrong answer for some of these ticks.
 #[test]
-fn only_the_last_day_of_the_month_bills_and_only_a_failed_bill_raises_the_alert() {
+fn a_late_run_and_a_rerun_bill_only_if_their_tick_is_the_last_day_of_a_month() {
+    for (day_and_month, is_last) in
+        [("30 1", false), ("31 1", true), ("29 2", true), ("30 4", true)]
+    {
+        let reader = Reader::new();
+        reader.put("script", &recipe("Run on the last day of the month"));
+        let (home, url) = (reader.dir.path().display(), reader.server.tcp_url());
+        let times = format!("0 3 {day_and_month} *");
+        let line = format!("redlock-run --schedule '{times}' --key bill ./script");
+        let variables = format!(
+            "HOME={home}\nPATH={home}/bin:{}\nREDLOCK_RUN_URL={url}\nTZ={}",
+            path_with_the_program(),
+            reader.zone
+        );
+        reader.dir.script("crontab", &format!("{variables}\n{times} {line}\n"));
+        for (line, bill_code) in [(&*line, 3), ("redlock-run rerun bill", 0)] {
+            reader.put("bin/bill", &format!("echo start >>starts; exit {bill_code}"));
+            let alert = reader.run(&format!("{line}; redlock-run status --failed"));
+            alert.any_output().expect_status((is_last && bill_code != 0).into());
+        }
+        assert_eq!(starts(&reader), 2 * usize::from(is_last), "{times}");
+    }
+}
+
+#[test]
+fn the_script_for_the_last_day_fails_without_a_tick_or_a_date() {
     let reader = Reader::new();
     reader.put("script", &recipe("Run on the last day of the month"));
-    for (today, bill_code, bills, alert) in
-        [("2024-02-28", 3, 0, 0), ("2024-02-29", 0, 1, 0), ("2024-03-31", 3, 2, 1)]
-    {
-        reader.put("bin/date", &format!("exec /bin/date \"$1\" \"{today} $2\" \"$3\""));
-        reader.put("bin/bill", &format!("echo start >>starts; exit {bill_code}"));
-        let lines = "redlock-run --key bill ./script; redlock-run status --failed";
-        reader.run(lines).any_output().expect_status(alert);
-        assert_eq!(starts(&reader), bills, "{today}");
-    }
+    reader.run("bash script").stderr_contains("with --schedule").expect_status(1);
+    reader.put("bin/date", "exit 1");
+    reader.run("redlock-run --schedule @daily -k bill ./script").any_output().expect_status(1);
+    assert!(reader.calls().is_empty());
 }
 
 #[test]

@@ -40,8 +40,7 @@ impl<'a> Repository<'a> {
         fs::create_dir_all(dir.path().join(file).parent().expect("a directory"))
             .expect("a directory");
         dir.script(file, text);
-        // Runners keep their caches in HOME, which is this directory. All commits have the same
-        // time, for `--newest`.
+        // Runners keep their caches in HOME, which is this directory.
         dir.script(".gitignore", ".cache\n.config\n.local\n.gitlab-ci-local\n");
         let commit = format!(
             "git init -q -b main && git config user.name Test && git config user.email test@example.com &&
@@ -49,8 +48,9 @@ impl<'a> Repository<'a> {
              git update-ref refs/remotes/origin/main HEAD &&
              git symbolic-ref refs/remotes/origin/HEAD refs/remotes/origin/main"
         );
-        let git =
-            real(&dir, ["sh", "-c", &commit]).env("GIT_COMMITTER_DATE", "2027-01-08T03:00:00Z");
+        // Another repository's newer commit must not keep this one from being deployed.
+        let date = if name == "first" { "2027-01-08T03:00:00Z" } else { "2027-01-07T03:00:00Z" };
+        let git = real(&dir, ["sh", "-c", &commit]).env("GIT_COMMITTER_DATE", date);
         git.finish().expect_status(0);
         Self { dir, server, name }
     }
