@@ -162,7 +162,7 @@ fn a_cluster_is_listed_whole_or_not_at_all() {
     }
     let docs = include_str!("../../docs/redis/tls-and-acl.md");
     let viewer = docs.lines().find(|line| line.starts_with("ACL SETUSER viewer")).expect("a line");
-    let url = cluster.url(0).replace("//", "//viewer:PASSWORD@");
+    let url = cluster.url(0).replace("//", "//viewer:VIEWER_PASSWORD@");
     cluster.send_to_all(viewer);
     let failed = at(&url, &["status", "--failed"]);
     assert_eq!(failed.stdout_text().lines().count(), 12, "{}", failed.stderr_text());

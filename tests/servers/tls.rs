@@ -196,7 +196,7 @@ fn each_certificate_error_has_its_own_message() {
     for (name, authority, message) in [
         ("ecdsa", "itself", "signed by an unknown authority"),
         ("elsewhere", "ca", "is for redis.example, not for 127.0.0.1"),
-        ("expired", "ca", "its certificate has expired"),
+        ("expired", "ca", "its certificate, or one in its chain, has expired"),
     ] {
         let (server, url) = files.server(name, &[]);
         let authority = files.file(&format!("{authority}.crt"));
@@ -312,7 +312,7 @@ fn a_server_certificate_of_version_1_gets_a_hint_that_works() {
         }
         for authority in ["ca.crt", "ecdsa.crt"] {
             run(authority)
-                .stderr_contains("its certificate is X.509 version 1")
+                .stderr_contains("its certificate, or one in its chain, is X.509 version 1")
                 .stderr_contains("-extfile FILE, where FILE has subjectAltName=")
                 .expect_status(77);
         }
