@@ -157,7 +157,7 @@ fn each_subcommands_help_has_its_exit_codes_and_examples_that_work() {
 fn the_long_help_leaves_the_exceptions_of_a_wait_to_the_man_page() {
     let help = printed(&["--help"]).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(help.contains("gives up sooner; see the man page"), "{help}");
-    let manual = Run::without_url(["man"]).finish().stdout_text();
+    let manual = Run::without_url(["man"]).finish().stdout_text().replace('\n', " ");
     for exception in ["the wait is silent, unless that is a container", "ends after 10 seconds"] {
         assert!(manual.contains(exception), "{exception}");
     }
