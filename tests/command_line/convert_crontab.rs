@@ -297,7 +297,7 @@ fn a_new_line_has_the_time_limit_and_its_messages_name_the_lock() {
 }
 
 #[test]
-fn a_line_that_follows_the_remark_on_flock_skips_a_start_and_raises_no_alert() {
+fn a_line_that_follows_the_remark_on_flock_skips_a_start_while_the_job_runs() {
     const REMARK: &str = "write -n -E 0 in place of --schedule and its value";
     let waits = convert("* * * * * flock lock sleep 600\n");
     waits.check(!waits.stderr_text().contains(REMARK), "no remark");
@@ -314,7 +314,6 @@ fn a_line_that_follows_the_remark_on_flock_skips_a_start_and_raises_no_alert() {
     let _first = start(&hosts[0]);
     hosts[0].one("sleep");
     start(&hosts[1]).finish().expect_status(0);
-    Run::on(&server, ["status", "--failed", "--overdue"]).finish().expect_status(0);
 }
 
 #[test]

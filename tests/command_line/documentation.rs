@@ -71,7 +71,7 @@ const STAND_INS: [(&str, &str); 6] = [
 /// A fenced code block: its language and its text.
 type Block = (String, String);
 
-pub(crate) fn blocks(text: &str) -> Vec<Block> {
+fn blocks(text: &str) -> Vec<Block> {
     let fenced = text.split("```").skip(1).step_by(2);
     fenced
         .filter_map(|block| block.split_once('\n'))
@@ -84,11 +84,16 @@ fn page(path: &str) -> String {
 }
 
 /// The text below `heading`, up to the next heading of any level.
-pub(crate) fn section(path: &str, heading: &str) -> String {
+fn section(path: &str, heading: &str) -> String {
     let text = page(path);
     let (_, below) =
         text.split_once(&format!("# {heading}\n")).unwrap_or_else(|| panic!("{path}: {heading}"));
     below.split("\n##").next().unwrap_or_default().into()
+}
+
+/// The text of each code block below `heading`.
+pub(crate) fn code_below(page: &str, heading: &str) -> Vec<String> {
+    blocks(&section(page, heading)).into_iter().map(|(_, lines)| lines).collect()
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.

@@ -4,7 +4,7 @@
 use std::fs;
 
 use super::examples::{CI_FILES, ci_step, example};
-use crate::command_line::documentation::{blocks, section};
+use crate::command_line::documentation::code_below;
 use crate::support::jobs::write_executable;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Running, Server, tools, wait_until};
@@ -14,10 +14,6 @@ const CRON: &str = "docs/guide/cron.md";
 
 /// Logs its start, and runs until the file `ends` exists.
 const WORKS: &str = "echo $0 >>done; until [ -e ends ]; do sleep 0.05; done";
-
-fn code_below(page: &str, heading: &str) -> Vec<String> {
-    blocks(&section(page, heading)).into_iter().map(|(_, code)| code).collect()
-}
 
 /// A project with its own directory, and its own programs in front of `PATH`.
 struct Project<'a> {

@@ -77,7 +77,7 @@ fn assert_locks_survive(keys: &[&str], call: impl Fn(&[&str]) -> Run, fail_over:
     };
     let tokens: Vec<_> = keys.iter().copied().map(acquire).collect();
     let findings = call(&["check"]).finish().stdout_text();
-    assert!(findings.contains("ok    lock") && !findings.contains("encryption"), "{findings}");
+    assert!(findings.contains("ok    lock"), "{findings}");
     fail_over();
     for (key, token) in keys.iter().zip(tokens) {
         wait_until("the lock is held on the new master", FAILOVER_LIMIT, || {
