@@ -1,11 +1,13 @@
 //! What a person at a terminal sees of a wait, and of a failing server.
 
+use std::time::{Duration, Instant};
+
 use nix::sys::signal::Signal::SIGTERM;
 
 use crate::support::jobs::{KEY, holding, sh};
 use crate::support::pty::Pty;
 use crate::support::wait::SOON;
-use crate::support::{Run, Server, wait_until};
+use crate::support::{JobDir, Run, Server, stalls, wait_until};
 
 const NOTE: &str = "https://ci.example.com/shop/deployments/pipelines/1234567/jobs/7654321";
 
@@ -32,6 +34,40 @@ fn each_holder_is_named_once_in_full_and_only_the_short_rest_is_redrawn() {
         terminal.read_until(&format!("(pid {}, sh), acquired ", next.pid()));
         terminal.read_until(" (next)\r\n\r\x1b[?7lredlock-run: 1st in the wait queue, waited ");
     }
+}
+
+/// Lets a run with `arguments` show its progress line, stops the terminal's output, and then frees
+/// the lock. Returns the terminal, and a moment before the lock was free.
+fn take_over_on_stopped_terminal(server: &Server, arguments: &str) -> (Pty, Instant) {
+    let mut holder = holding(server, &[]);
+    let mut terminal = on_terminal(&server.url(), &format!("exec redlock-run -k job {arguments}"));
+    terminal.read_until(" in the wait queue, waited ");
+    terminal.stop_output();
+    let before_release = Instant::now();
+    holder.signal(SIGTERM);
+    holder.finish().any_output().expect_signal(SIGTERM);
+    (terminal, before_release)
+}
+
+/// If the line were erased after the job's start, the job's first prompt could be erased with it.
+#[test]
+fn the_job_waits_half_a_second_for_the_progress_line_to_be_erased() {
+    let (server, dir) = (Server::start(), JobDir::new());
+    let arguments = format!("-c 'echo yes >{}/started'", dir.path().display());
+    let (mut terminal, before_release) = take_over_on_stopped_terminal(&server, &arguments);
+    wait_until("the job has started", SOON, || dir.has("started"));
+    let delay = before_release.elapsed();
+    assert!(delay >= Duration::from_millis(500), "the job started after only {delay:?}");
+    assert_eq!(terminal.wait().code(), Some(0));
+}
+
+#[test]
+fn a_stopped_terminal_does_not_use_up_a_short_lease() {
+    stalls::until_conclusive(|| {
+        let server = Server::start();
+        let (mut terminal, _) = take_over_on_stopped_terminal(&server, "--ttl 500ms sleep 0.5");
+        terminal.wait().success().then_some(())
+    });
 }
 
 #[test]

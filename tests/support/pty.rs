@@ -13,7 +13,7 @@ use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::pty::{grantpt, posix_openpt, ptsname_r, unlockpt};
 use nix::sys::stat::Mode;
-use nix::sys::termios::{Termios, tcgetattr};
+use nix::sys::termios::{FlowArg, Termios, tcflow, tcgetattr};
 use nix::unistd::setsid;
 
 use super::proc::{self, Process};
@@ -93,6 +93,13 @@ impl Pty {
         unsafe { set_size(self.master().as_raw_fd(), &raw const size) }.expect("a terminal");
     }
 
+    /// Blocks all output to the terminal, as ^S does. Unlike a typed ^S, this takes effect before
+    /// it returns.
+    pub(crate) fn stop_output(&self) {
+        let slave = open_slave(&format!("/proc/{}/fd/0", self.child.id()));
+        tcflow(slave, FlowArg::TCOOFF).expect("a terminal");
+    }
+
     /// The terminal's modes.
     pub(crate) fn modes(&self) -> Termios {
         tcgetattr(self.master()).expect("a terminal")
@@ -159,15 +166,14 @@ fn open() -> (File, File) {
     let master = posix_openpt(flags).expect("a pty");
     grantpt(&master).expect("a pty");
     unlockpt(&master).expect("a pty");
-    let name = ptsname_r(&master).expect("its name");
-    let slave = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .custom_flags(libc::O_NOCTTY)
-        .open(name)
-        .expect("the slave");
+    let slave = open_slave(&ptsname_r(&master).expect("its name"));
     let master = master.as_fd().try_clone_to_owned();
     (master.expect("a second handle").into(), slave)
+}
+
+fn open_slave(path: &str) -> File {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).custom_flags(libc::O_NOCTTY).open(path).expect("the slave")
 }
 
 /// Starts `command` without the terminal that the tests may be running on, but in the same session.
