@@ -51,7 +51,7 @@ fn take_over_on_stopped_terminal(server: &Server, arguments: &str) -> (Pty, Inst
 
 /// If the line were erased after the job's start, the job's first prompt could be erased with it.
 #[test]
-fn the_job_waits_half_a_second_for_the_progress_line_to_be_erased() {
+fn a_run_waits_half_a_second_for_a_stopped_terminal_to_erase_the_progress_line() {
     let (server, dir) = (Server::start(), JobDir::new());
     let arguments = format!("-c 'echo yes >{}/started'", dir.path().display());
     let (mut terminal, before_release) = take_over_on_stopped_terminal(&server, &arguments);
