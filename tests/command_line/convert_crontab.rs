@@ -297,23 +297,21 @@ fn a_new_line_has_the_time_limit_and_its_messages_name_the_lock() {
 }
 
 #[test]
-fn a_line_that_follows_the_remark_on_flock_skips_a_start_while_the_job_runs() {
-    const REMARK: &str = "write -n -E 0 in place of --schedule and its value";
-    let waits = convert("* * * * * flock lock sleep 600\n");
+fn a_line_that_follows_the_remark_on_flock_runs_on_only_one_host() {
+    const REMARK: &str = "give it a longer interval";
+    let waits = convert("* * * * * flock lock echo ran\n");
     waits.check(!waits.stderr_text().contains(REMARK), "no remark");
-    let outcome = convert("* * * * * flock -n lock sleep 600\n");
-    let line = outcome.stdout_text().replace("--schedule '* * * * *'", "-n -E 0");
+    let outcome = convert("* * * * * flock -n lock echo ran\n");
+    let line = outcome.stdout_text().replace("* * * * *", "0 3 * * *");
     outcome.any_output().stderr_contains(REMARK).expect_status(0);
     super::check_crontab::check(&line).expect_status(0);
 
-    let (server, hosts) = (Server::start(), [JobDir::new(), JobDir::new()]);
-    let start = |host: &JobDir| {
+    let server = Server::start();
+    for (host, output) in [(JobDir::new(), "ran\n"), (JobDir::new(), "")] {
         let run = Run::of("sh", ["-c", &command_of(&line)]).in_dir(host.path());
-        run.env("REDLOCK_RUN_URL", server.url()).spawn()
-    };
-    let _first = start(&hosts[0]);
-    hosts[0].one("sleep");
-    start(&hosts[1]).finish().expect_status(0);
+        let outcome = run.env("REDLOCK_RUN_URL", server.url()).finish();
+        outcome.any_output().stdout(output).expect_status(0);
+    }
 }
 
 #[test]

@@ -2,8 +2,9 @@
 //! complete.
 
 mod crontabs;
-mod deployments;
+pub(crate) mod deployments;
 mod messages;
+mod mishaps;
 mod moving;
 mod new_ca;
 mod new_password;
@@ -97,7 +98,7 @@ pub(crate) fn code_below(page: &str, heading: &str) -> Vec<String> {
 }
 
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
-const PROCEDURES: [(&str, &str); 17] = [
+const PROCEDURES: [(&str, &str); 18] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),
     ("docs/redis/restart-and-move.md", "Move to another Redis"),
     ("docs/redis/restart-and-move.md", "If the URL stays the same"),
@@ -109,6 +110,7 @@ const PROCEDURES: [(&str, &str); 17] = [
     ("docs/guide/cron.md", "Install it on each host"),
     ("docs/guide/cron.md", "Add the alert"),
     ("docs/guide/cron.md", "Run a job again"),
+    ("docs/guide/deployments.md", "Keep cron jobs out of a deployment"),
     ("docs/reference/schedules.md", "Name every job in the alert"),
     ("docs/reference/schedules.md", "Add or change a rare job"),
     ("docs/redis/high-availability.md", "Several independent servers (Redlock)"),

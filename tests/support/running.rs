@@ -164,7 +164,7 @@ impl Running {
 
     /// Sleeps until the wrapper exits. Tests wait for thousands of runs, so polling would cost much
     /// of their time.
-    fn exits_within(&mut self, limit: Duration) -> bool {
+    pub(crate) fn exits_within(&mut self, limit: Duration) -> bool {
         // SAFETY: pidfd_open(2) touches no memory, and nobody else owns the descriptor that it
         // returns.
         let pidfd = unsafe {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
 use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,6 +12,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal::{SIGINT, SIGKILL, SIGSTOP, SIGTERM};
 
 use super::examples::example;
+use crate::command_line::documentation::code_below;
+use crate::command_line::documentation::deployments::COPIED_TRAP_SCRIPTS;
 use crate::support::jobs::write_executable;
 use crate::support::program::random_seed;
 use crate::support::rng::Rng;
@@ -221,25 +222,12 @@ fn the_example_workflow_leaves_no_lock_on_three_servers() {
     play_many(3);
 }
 
-/// The only example in `file` that contains `marker`.
-fn recipe(file: &str, separator: &str, marker: &str) -> String {
-    let text =
-        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect("a page");
-    let found: Vec<_> = text.split(separator).filter(|block| block.contains(marker)).collect();
-    assert_eq!(found.len(), 1, "{file}: {marker}");
-    found[0].trim_start_matches("sh\n").to_owned()
-}
-
 /// Only the shell gets the signal, and the lock becomes free after that.
 #[test]
 fn the_recipes_without_keep_alive_do_not_lose_the_token_to_a_signal_during_the_wait() {
-    let in_docs = |marker| recipe("docs/reference/commands.md", "```", marker);
-    let recipes = [
-        (in_docs("exec redlock-run acquire"), in_docs("sh\ntest ! -s")),
-        (in_docs("trap 'exit"), String::new()),
-        (recipe("src/subcommands/man/examples.txt", "\n\n", "trap 'exit"), String::new()),
-    ];
-    for (script, last_step) in &recipes {
+    let steps = code_below("docs/reference/commands.md", "Never lose the token");
+    let copied = COPIED_TRAP_SCRIPTS.map(|script| (script, ""));
+    for (script, last_step) in [(&*steps[0], &*steps[1])].into_iter().chain(copied) {
         for (shell, signal) in
             [("bash", SIGINT), ("bash", SIGTERM), ("sh", SIGINT), ("sh", SIGTERM)]
         {

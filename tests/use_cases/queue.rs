@@ -113,9 +113,47 @@ fn without_a_program_no_task_is_run_as_a_command() {
 }
 
 #[test]
-fn a_worker_refuses_a_missing_or_mistyped_queue() {
+fn without_queue_a_worker_warns_and_uses_the_names_of_1_8_2() {
+    if tools::find("redis-cli").is_none() {
+        return;
+    }
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    push(&server, &["c 1".into()]);
+    let run = Run::of(example("queue/worker"), ["sh", "-c", "echo $REDLOCK_RUN_KEY $0"]);
+    let mut worker = run.env("REDLOCK_RUN_URL", server.tcp_url()).in_dir(dir.path()).spawn();
+    worker.wait_for_stderr("QUEUE is not set; using the list 'tasks'");
+    wait_until("the task is done", SOON, || !server.redis.exists("tasks"));
+    let results: Vec<String> = server.redis.query(&["LRANGE", "results", "0", "-1"]);
+    assert_eq!(results, ["working-for:c c 1"]);
+}
+
+/// The lock and the list would be in different databases, so no task could ever be finished.
+#[test]
+fn a_worker_refuses_a_database_that_redis_cli_ignores_and_works_with_the_advised_url() {
+    let Some(cli) = tools::find("redis-cli") else { return };
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    let url = |suffix| format!("{}{suffix}", server.tcp_url());
+    let start = |suffix| {
+        let run = queue_script("worker", &["sh", "-c", "echo $0 >>started"]);
+        run.env("REDLOCK_RUN_URL", url(suffix)).in_dir(dir.path()).spawn()
+    };
+    push(&server, &["c in database 0".into()]);
+    for suffix in ["?db=2", "/?db=2", "?user=default&db=12"] {
+        let mut worker = start(suffix);
+        worker.wait_for_stderr("write the database as in redis://HOST/2");
+        worker.finish().any_output().expect_status(1);
+    }
+    let redis = |command: &[&str]| Run::of(&cli, [&["-u", &url("/2")], command].concat()).finish();
+    redis(&["RPUSH", "tasks", "c in database 2"]).stdout("1\n").expect_status(0);
+    let _worker = start("/2");
+    wait_until("the task is done", SOON, || redis(&["LLEN", "tasks"]).stdout_text() == "0\n");
+    assert_eq!(dir.read("started"), "c in database 2");
+}
+
+#[test]
+fn a_worker_refuses_a_mistyped_queue() {
     let server = Server::start_on_port(&[]);
-    for queue in ["", "tasks\r", " tasks", "'tasks'", "\"tasks\""] {
+    for queue in ["tasks\r", " tasks", "'tasks'", "\"tasks\""] {
         let run = queue_script("worker", &["echo"]).env("REDLOCK_RUN_URL", server.tcp_url());
         let outcome = run.env("QUEUE", queue).finish();
         outcome.check(outcome.stderr_text().contains("QUEUE"), "the reason");

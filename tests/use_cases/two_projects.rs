@@ -5,6 +5,7 @@ use std::fs;
 
 use super::examples::{CI_FILES, ci_step, example};
 use crate::command_line::documentation::code_below;
+use crate::command_line::documentation::deployments::{keep_jobs_out, only_the_newest};
 use crate::support::jobs::write_executable;
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Running, Server, tools, wait_until};
@@ -53,12 +54,12 @@ impl<'a> Project<'a> {
         run
     }
 
-    /// The guide's lines for `--newest` under a shared lock, for the commit with this `time`.
+    /// `--newest` under a shared lock, for the commit with this `time`. People have copied these
+    /// lines from the guide of 1.8.3.
     fn pipeline(&self, time: u32) -> String {
-        let lines = code_below(DEPLOYMENTS, "Never deploy an older commit over a newer one").pop();
-        let lines =
-            lines.expect("the lines").replace("deploy-web", &format!("deploy-{}", self.name));
-        format!("export COMMIT={time}; git() {{ echo $COMMIT; }}\n{lines}")
+        let lines = r#"n=$(git show -s --format=%ct)
+            exec redlock-run --wait 10m --key deploy -- redlock-run --newest "$n" --key deploy-web -- ./deploy.sh"#;
+        at_commit(time, &lines.replace("web", self.name))
     }
 
     /// Converts and installs the guide's crontab, with a copy of the alert for the project's own
@@ -85,6 +86,29 @@ impl<'a> Project<'a> {
     fn ping(&self) -> Option<String> {
         let outcome = self.run("./alert");
         (outcome.code() == Some(0)).then(|| outcome.stdout_text())
+    }
+}
+
+fn at_commit(time: u32, lines: &str) -> String {
+    format!("export COMMIT={time}; git() {{ echo $COMMIT; }}\n{lines}")
+}
+
+/// Both services come from one branch. Staging gets commits 2 and 3, then 2 is promoted, and then
+/// someone reruns the pipeline of 1.
+#[test]
+fn newest_deploys_production_although_staging_and_another_service_have_a_newer_commit() {
+    let in_guide = code_below(DEPLOYMENTS, "Never deploy an older commit over a newer one");
+    for recipe in [&in_guide[0], &only_the_newest()] {
+        let server = Server::start_on_port(&[]);
+        for service in Project::both(&server) {
+            for (environment, commit) in [("staging", 2), ("staging", 3), ("prod", 2), ("prod", 1)]
+            {
+                service.put("deploy.sh", &format!("echo {environment} $COMMIT >>done"));
+                let lines = recipe.replace("web", service.name).replace("prod", environment);
+                service.run(&at_commit(commit, &lines)).expect_status(0);
+            }
+            assert_eq!(service.done(), ["staging 2", "staging 3", "prod 2"], "{recipe}");
+        }
     }
 }
 
@@ -117,7 +141,7 @@ fn with_a_nested_newest_projects_take_turns_and_skip_only_their_own_older_commit
     for pipeline in [&mut first, &mut second] {
         pipeline.finish().any_output().expect_status(0);
     }
-    blog.run(&blog.pipeline(56)).stderr_contains("another project or branch").expect_status(0);
+    blog.run(&blog.pipeline(56)).stderr_contains("another service or environment").expect_status(0);
     blog.run(&blog.pipeline(58)).expect_status(0);
     assert_eq!(shop.done(), ["1798720000"]);
     assert_eq!(blog.done(), ["57", "58"]);
@@ -203,7 +227,7 @@ fn equal_cron_lines_both_run_once_and_each_alert_speaks_for_its_own_project() {
 fn a_deployment_keeps_out_the_cron_jobs_but_not_its_own_migration_twice_in_a_row() {
     let server = Server::start_on_port(&[]);
     let projects = Project::both(&server);
-    let recipe = code_below(DEPLOYMENTS, "Keep cron jobs out of a deployment").remove(0);
+    let recipe = keep_jobs_out();
     let prefix = recipe.rsplit('\'').nth(1).expect("a pattern").trim_end_matches('*');
     let entrypoint = fs::read_to_string(example("docker/entrypoint")).expect("the example");
     for project in &projects {

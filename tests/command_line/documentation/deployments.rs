@@ -5,21 +5,52 @@ use std::fs;
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
 
 use super::recipes::{WORKS, let_finish, starts, wait_for_a_waiter, working};
-use super::{Reader, blocks, page, section};
+use super::{Reader, blocks, code_below, page, section};
 use crate::support::wait::SOON;
 use crate::support::wait_until;
 
 /// The lock of a job that has run on every reader's server.
-const JOB: &str = "prod-cron-web";
+pub(super) const JOB: &str = "prod-cron-web";
 
 /// What protects a logger in the manual's recipes.
 const IGNORES_SIGNALS: &str = r#"trap "" TERM INT;"#;
 
-fn keep_jobs_out() -> String {
-    blocks(&section("docs/guide/deployments.md", "Keep cron jobs out of a deployment")).remove(0).1
+/// The scripts with traps from the reference and the man page of 1.8.3, which people have copied.
+pub(crate) const COPIED_TRAP_SCRIPTS: [&str; 2] = [
+    r#"set -e
+    file=$(mktemp)
+    trap 'token=$(cat "$file"); rm "$file"; test -z "$token" ||
+        redlock-run release --token "$token" staging' EXIT
+    trap 'exit 143' HUP INT TERM
+    redlock-run acquire --wait 20m --ttl 1h staging >"$file"
+    token=$(cat "$file")
+    export REDLOCK_RUN_HELD="$token ${REDLOCK_RUN_HELD-}"
+    ./deploy.sh
+    ./test.sh"#,
+    r#"file=$(mktemp) || exit
+    trap 'token=$(cat "$file"); rm "$file"; test -z "$token" ||
+        redlock-run release --token "$token" staging' EXIT
+    trap 'exit 143' HUP INT TERM
+    redlock-run acquire --ttl 1h staging >"$file" || exit
+    export REDLOCK_RUN_HELD="$(cat "$file") ${REDLOCK_RUN_HELD-}"
+    ./deploy && ./test"#,
+];
+
+/// Shell code that saves the guide's script unless it exists, and then runs the guide's command.
+pub(crate) fn keep_jobs_out() -> String {
+    let mut code = code_below("docs/guide/deployments.md", "Keep cron jobs out of a deployment");
+    let (command, script) = (code.pop().expect("a command"), code.concat());
+    let file = "without-cron.sh";
+    format!("[ -e {file} ] || cat >{file} <<\\END\n{script}END\nchmod +x {file}\n{command}")
 }
 
-fn only_the_newest() -> String {
+pub(super) fn several_steps_in_man_page() -> String {
+    let examples = page("src/subcommands/man/examples.txt");
+    let mut parts = examples.split("\n\n").skip_while(|it| !it.starts_with("Hold a lock across"));
+    parts.nth(1).expect("the script").into()
+}
+
+pub(crate) fn only_the_newest() -> String {
     let heading = "Deploy only the newest waiting commit";
     blocks(&section("docs/reference/commands.md", heading)).remove(0).1
 }
@@ -39,7 +70,7 @@ fn script_with_a_trap() -> String {
 
 /// Shortens the waits of `recipe`, for a test that must see their end.
 fn impatient(recipe: &str) -> String {
-    recipe.replace("--wait 10m", "--wait 500ms")
+    recipe.replace("--wait 10m", "--wait 500ms").replace("--wait 20m", "--wait 500ms")
 }
 
 #[test]
@@ -51,25 +82,12 @@ fn two_deployments_take_turns_and_only_they_can_run_a_job_meanwhile() {
     let first = working(&reader, &keep_jobs_out());
     reader.run(&job).expect_status(75);
     let second = reader.shell(&keep_jobs_out()).spawn();
-    wait_for_a_waiter(&reader, JOB);
+    wait_for_a_waiter(&reader, "deploy");
     assert_eq!(starts(&reader), 1);
     let_finish(&reader, [first, second]);
     assert_eq!(starts(&reader), 2);
     reader.run(&job).expect_status(0);
     assert_eq!(reader.server.redis.get("prod-cron-cart").as_deref(), Some("data"));
-}
-
-#[test]
-fn a_failed_deployment_fails_its_step_and_blocks_nothing() {
-    for recipe in [keep_jobs_out(), only_the_newest()] {
-        let reader = Reader::new();
-        reader.put("step", &recipe);
-        reader.put("deploy.sh", "exit 3");
-        for shell in ["sh", "sh -eu", "bash", "bash -eu"] {
-            reader.run(&format!("{shell} step")).any_output().expect_status(3);
-            assert!(!reader.server.redis.exists(JOB) && !reader.server.redis.exists("deploy-web"));
-        }
-    }
 }
 
 #[test]
@@ -100,24 +118,20 @@ fn a_deployment_fails_before_any_job_has_run() {
     assert!(reader.calls().is_empty());
 }
 
-/// Only the shells get the signal: one while it deploys, and one while it waits.
 #[test]
-fn a_cancelled_deployment_gives_the_locks_back() {
-    for line in ["exec sh step", "exec bash step"] {
-        for signal in [SIGHUP, SIGINT, SIGTERM] {
-            let reader = Reader::new();
-            reader.put("step", &keep_jobs_out());
-            reader.put("deploy.sh", WORKS);
-            let steps = [working(&reader, line), reader.shell(line).spawn()];
-            wait_for_a_waiter(&reader, JOB);
-            for step in &steps {
-                step.signal(signal);
-            }
-            reader.dir.script("ends", "");
-            for mut step in steps {
-                step.finish().stderr_contains("released 1 lock").expect_status(143);
-            }
-            assert!(starts(&reader) == 1 && !reader.server.redis.exists(JOB), "{line}, {signal}");
+fn a_deployment_that_is_cancelled_while_it_waits_for_a_job_leaves_no_lock() {
+    for signal in [SIGHUP, SIGINT, SIGTERM] {
+        let reader = Reader::new();
+        reader.put("sync", WORKS);
+        let job = working(&reader, "redlock-run --key prod-cron-x ./sync");
+        let mut step = reader.shell(&keep_jobs_out()).without_terminal().spawn();
+        wait_for_a_waiter(&reader, "prod-cron-x");
+        step.signal(signal);
+        let_finish(&reader, [job]);
+        step.finish().any_output().expect_status(143);
+        assert!(reader.calls().is_empty(), "{signal}");
+        for key in [JOB, "prod-cron-x", "deploy"] {
+            assert!(!reader.server.redis.exists(key), "{key}, {signal}");
         }
     }
 }
@@ -127,7 +141,7 @@ fn of_five_commits_only_the_first_and_the_newest_are_deployed() {
     let reader = Reader::new();
     reader.put("bin/git", "echo $COMMIT");
     reader.put("deploy.sh", &format!("echo $COMMIT >>deployed; {WORKS}"));
-    let pipeline = |commit| format!("export COMMIT={commit}\n{}", only_the_newest());
+    let pipeline = |commit| format!("set -eu; export COMMIT={commit}\n{}", only_the_newest());
     let mut pipelines = vec![working(&reader, &pipeline(1))];
     for commit in 2..=5 {
         pipelines.push(reader.shell(&pipeline(commit)).spawn());
@@ -138,11 +152,8 @@ fn of_five_commits_only_the_first_and_the_newest_are_deployed() {
 }
 
 #[test]
-fn a_step_of_the_single_script_can_take_its_lock_and_that_of_an_outer_run() {
-    let reference = blocks(&section("docs/reference/commands.md", "Never lose the token")).pop();
-    let manual = page("src/subcommands/man/examples.txt");
-    let in_manual = manual.split("\n\n").find(|block| block.contains("mktemp"));
-    for script in [&reference.expect("the script").1, in_manual.expect("the script")] {
+fn a_step_of_a_copied_trap_script_can_take_its_lock_and_that_of_an_outer_run() {
+    for script in COPIED_TRAP_SCRIPTS {
         let reader = Reader::new();
         reader.put("script", script);
         for step in ["deploy.sh", "test.sh", "deploy", "test"] {

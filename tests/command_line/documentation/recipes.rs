@@ -219,10 +219,24 @@ fn a_late_run_and_a_rerun_bill_only_if_their_tick_is_the_last_day_of_a_month() {
 }
 
 #[test]
+fn the_script_for_the_last_day_bills_on_a_day_without_a_midnight() {
+    // The clocks jump from 00:00 to 01:00 on the last Friday of April.
+    const CAIRO: &str = "EET-2EEST,M4.5.5/0,M10.5.4/24";
+    let reader = Reader::new();
+    reader.put("script", &recipe("Run on the last day of the month"));
+    for (tick, bills) in
+        [("2027-04-29T03:00:00+02:00", 0), ("2027-04-30T03:00:00+03:00", 1), ("2027-01-31", 1)]
+    {
+        reader.run(&format!("TZ={CAIRO} REDLOCK_RUN_TICK={tick} ./script")).expect_status(0);
+        assert_eq!(reader.calls().len(), bills, "{tick}");
+    }
+}
+
+#[test]
 fn the_script_for_the_last_day_fails_without_a_tick_or_a_date() {
     let reader = Reader::new();
     reader.put("script", &recipe("Run on the last day of the month"));
-    reader.run("bash script").stderr_contains("with --schedule").expect_status(1);
+    reader.run("bash script").stderr_contains("use --schedule").expect_status(1);
     reader.put("bin/date", "exit 1");
     reader.run("redlock-run --schedule @daily -k bill ./script").any_output().expect_status(1);
     assert!(reader.calls().is_empty());

@@ -13,13 +13,13 @@ use crate::support::server::{free_cluster_port, free_port};
 use crate::support::wait::SOON;
 use crate::support::{Client, JobDir, Run, tools, wait_until};
 
-const HEADING: &str = "Turn on TLS with Sentinel or a cluster";
+pub(super) const HEADING: &str = "Turn on TLS with replicas or a cluster";
 
 /// Covers a split vote, and a Sentinel's ten seconds between two reports from a server.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Appends the manual's settings and the line `more` to the config `file` of the server on `port`.
-fn turn_on_tls(file: &Path, port: u16, more: &str, files: &Certificates) {
+pub(super) fn turn_on_tls(file: &Path, port: u16, more: &str, files: &Certificates) {
     let settings = blocks(&section(ROTATION_PAGE, HEADING)).remove(0).1;
     let settings = settings
         .replace("PORT", &port.to_string())
@@ -91,7 +91,7 @@ fn assert_locks_survive(keys: &[&str], call: impl Fn(&[&str]) -> Run, fail_over:
 #[test]
 fn the_complete_setup_leads_to_these_steps() {
     let setup = section(SETUP_PAGE, "A complete setup");
-    assert!(setup.contains("(rotation.md#turn-on-tls-with-sentinel-or-a-cluster)"), "{setup}");
+    assert!(setup.contains("(rotation.md#turn-on-tls-with-replicas-or-a-cluster)"), "{setup}");
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Follows the setups of docs/redis/tls-and-acl.md, and tests after a restart that Redis is closed
 //! and every subcommand works.
 
-use std::fs;
+use std::{fs, slice};
 
+use super::replicated_tls;
 use super::steps::{ROTATION_PAGE, SETUP_PAGE, code_in, command_in, save_commands, words};
 use super::{blocks, section};
 use crate::support::certificates::Certificates;
@@ -33,8 +34,49 @@ const EVERY_SUBCOMMAND: &str = r#"
 const CHANGES: [&str; 5] =
     ["CONFIG SET ", "CONFIG REWRITE", "ACL SETUSER ", "ACL SAVE", "CLIENT KILL "];
 
+const SAVE_LINK: &str = "(#save-a-change)";
+
 fn block(text: &str, language: &str) -> String {
     blocks(text).into_iter().find(|(kind, _)| kind == language).expect(language).1
+}
+
+/// Step 1 of the complete setup, on one line.
+fn tls_step() -> String {
+    let text = section(SETUP_PAGE, "A complete setup");
+    let step = text.split("\n\n").find(|part| part.starts_with("1. ")).expect("step 1");
+    step.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Follows the complete setup on a master and any replicas.
+fn follow_setup(servers: &mut [FreshServer], files: &Certificates) {
+    if servers.len() > 1 && tls_step().contains("With replicas") {
+        restart_with_tls(servers, files);
+    } else {
+        for fresh in &*servers {
+            fresh.switch_to_tls_port(files);
+        }
+    }
+    for fresh in servers {
+        fresh.send_changes_in(&section(SETUP_PAGE, "A complete setup"), files);
+        fresh.assert_closed();
+        fresh.server.redis = Client::new(fresh.server.url(), Some("ADMIN".into()));
+    }
+}
+
+fn restart_with_tls(servers: &mut [FreshServer], files: &Certificates) {
+    let procedure = section(ROTATION_PAGE, replicated_tls::HEADING);
+    for fresh in &mut *servers {
+        if procedure.contains("(setup.md#turn-on-persistence)") {
+            fresh.turn_on_persistence();
+        }
+        fresh.server.shut_down();
+    }
+    for fresh in &mut *servers {
+        replicated_tls::turn_on_tls(&fresh.server.config_file(), fresh.port, "", files);
+        fresh.tls_port = fresh.port;
+        fresh.server.start_again();
+    }
+    wait_for_first_sync(&servers[0].server, &servers[1].server);
 }
 
 /// A server that starts as a fresh Redis does: without a password and without TLS.
@@ -59,33 +101,40 @@ impl FreshServer {
         Self { server, port, tls_port: free_port(), acl_dir }
     }
 
-    /// The commands of the complete setup in their order, including those behind its links.
-    fn setup_commands(&self, files: &Certificates) -> Vec<String> {
+    /// Sends the commands in `text` that change a server, in one session.
+    fn send_changes_in(&self, text: &str, files: &Certificates) {
         let save = save_commands(self.acl_dir.is_some()).join("\n");
-        let tls = block(&section(ROTATION_PAGE, "Change the URL, or turn on TLS"), "");
-        let text = section(SETUP_PAGE, "A complete setup")
-            .replace("(rotation.md#change-the-url-or-turn-on-tls)", &format!("`{tls}{save}`"))
-            .replace("(#save-a-change)", &format!("`{save}`"));
-        let changes = code_in(&text).filter(|code| CHANGES.iter().any(|it| code.starts_with(it)));
-        let fill_in = |command: &str| {
-            command
-                .replace("ADDRESS", "127.0.0.2")
-                .replace("6380", &self.tls_port.to_string())
-                .replace("/etc/redis/redis.", &files.file("ecdsa."))
-                .replace("/etc/redis/ca.crt", &files.file("ca.crt"))
-        };
-        changes.map(fill_in).collect()
-    }
-
-    /// Sends the commands of the complete setup in one session.
-    fn follow_setup(&mut self, files: &Certificates) {
+        let text = text
+            .replace(SAVE_LINK, &format!("`{save}`"))
+            .replace("ADDRESS", "127.0.0.2")
+            .replace("6380", &self.tls_port.to_string())
+            .replace("/etc/redis/redis.", &files.file("ecdsa."))
+            .replace("/etc/redis/ca.crt", &files.file("ca.crt"));
         let mut session = self.server.redis.connect().expect("a session");
-        for command in self.setup_commands(files) {
-            let reply = redis::Cmd::new().arg(words(&command)).exec(&mut session);
+        for command in code_in(&text).filter(|code| CHANGES.iter().any(|it| code.starts_with(it))) {
+            let reply = redis::Cmd::new().arg(words(command)).exec(&mut session);
             reply.unwrap_or_else(|error| panic!("{command}: {error}"));
         }
-        self.assert_closed();
-        self.server.redis = Client::new(self.server.url(), Some("ADMIN".into()));
+    }
+
+    /// Takes those steps of the procedure for a single server that the setup names.
+    fn switch_to_tls_port(&self, files: &Certificates) {
+        let procedure = section(ROTATION_PAGE, "Change the URL, or turn on TLS");
+        for number in (1..=5).filter(|number| tls_step().contains(&format!("step {number}"))) {
+            let (_, rest) = procedure.split_once(&format!("\n{number}. ")).expect("the step");
+            let step = rest.split(&format!("\n{}. ", number + 1)).next().unwrap_or_default();
+            self.send_changes_in(&format!("{step} {SAVE_LINK}"), files);
+        }
+    }
+
+    fn turn_on_persistence(&self) {
+        for code in code_in(&section("docs/redis/setup.md", "Turn on persistence")) {
+            if code.starts_with("CONFIG ") {
+                self.server.redis.send(&words(code));
+            } else if code.starts_with("aof_") {
+                wait_until(code, SOON, || self.server.reports(code));
+            }
+        }
     }
 
     fn restart(&mut self) {
@@ -94,7 +143,7 @@ impl FreshServer {
     }
 
     fn is_closed(&self) -> bool {
-        let stranger = Client::new(format!("redis://127.0.0.1:{}", self.port), None);
+        let stranger = Client::new(self.server.url(), None);
         let reply = stranger.try_query::<String>(&["PING"]);
         reply.is_err_and(|error| error.code() == Some("NOAUTH"))
     }
@@ -102,6 +151,11 @@ impl FreshServer {
     #[track_caller]
     fn assert_closed(&self) {
         assert!(self.is_closed(), "a client without a password is not refused");
+        for port in [self.port, self.tls_port] {
+            let client = Client::new(format!("redis://127.0.0.1:{port}"), None);
+            let reply = client.try_query::<String>(&["PING"]);
+            assert!(reply.is_err_and(|error| error.is_io_error()), "{port} replies without TLS");
+        }
     }
 }
 
@@ -121,7 +175,7 @@ fn after_the_complete_setup_and_a_restart_redis_is_closed_and_everything_works()
         let mut fresh = FreshServer::start(has_acl_file, "");
         let mut earlier = fresh.server.redis.connect().expect("a connection");
         redis::cmd("PING").exec(&mut earlier).expect("a fresh Redis is open");
-        fresh.follow_setup(&files);
+        follow_setup(slice::from_mut(&mut fresh), &files);
         assert!(redis::cmd("PING").exec(&mut earlier).is_err(), "a connection kept its access");
         fresh.restart();
         fresh.assert_closed();
@@ -131,18 +185,30 @@ fn after_the_complete_setup_and_a_restart_redis_is_closed_and_everything_works()
 }
 
 #[test]
-fn after_the_complete_setup_and_a_restart_a_replica_is_closed_and_replicates() {
+fn after_the_complete_setup_a_replica_needs_tls_and_replicates_and_no_data_is_lost() {
     let Some(files) = certificates_for_setup() else { return };
-    let master = FreshServer::start(false, "");
+    let master = FreshServer::start(false, "appendonly no\nsave ''");
     let replica = FreshServer::start(false, &format!("replicaof 127.0.0.1 {}", master.port));
+    master.server.redis.send(&["SET", "earlier", "data"]);
     wait_for_first_sync(&master.server, &replica.server);
     let mut servers = [master, replica];
+    follow_setup(&mut servers, &files);
     for fresh in &mut servers {
-        fresh.follow_setup(&files);
         fresh.restart();
         fresh.assert_closed();
     }
-    wait_until("the replica is up", SOON, || servers[1].server.reports("master_link_status:up"));
+    let [master, replica] = &servers;
+    let url = format!("rediss://jobs:PASSWORD@127.0.0.1:{}", master.port);
+    let acquire =
+        Run::without_url(["acquire", "--ttl", "1h", "jobs:a"]).env("REDLOCK_RUN_URL", url);
+    acquire.env("REDLOCK_RUN_CACERT", files.file("ca.crt")).finish().any_output().expect_status(0);
+    wait_until("the replica has the lock and the earlier data", SOON, || {
+        replica
+            .server
+            .redis
+            .try_query::<u32>(&["EXISTS", "jobs:a", "earlier"])
+            .is_ok_and(|count| count == 2)
+    });
 }
 
 /// Both servers fork for the sync. `CONFIG SET bind` fails until the child has closed the listening
@@ -183,7 +249,7 @@ fn requirepass_does_not_close_redis_after_a_user_was_saved_but_the_complete_setu
         fresh.restart();
         assert!(!fresh.is_closed(), "requirepass took effect after {save}");
 
-        fresh.follow_setup(&files);
+        follow_setup(slice::from_mut(&mut fresh), &files);
         fresh.restart();
         fresh.assert_closed();
     }
