@@ -8,6 +8,8 @@ mod certificate_errors;
 mod check_access;
 /// `check` on a cluster whose masters differ.
 mod check_cluster;
+/// `check` on addresses of which only some use TLS.
+mod check_encryption;
 /// `check` on servers that lack a feature.
 mod check_features;
 /// What `check` must not overlook, and what it must not leave behind.

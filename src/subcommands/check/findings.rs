@@ -70,6 +70,11 @@ impl CheckReport {
         verdicts.any(|verdict| matches!(verdict, FindingSeverity::Warn | FindingSeverity::Fail))
     }
 
+    pub(super) fn has_finding(&self, about: &str, server: &str) -> bool {
+        let on_subject = self.findings.iter().filter(|finding| finding.about == about);
+        on_subject.flat_map(|finding| &finding.servers).any(|named| named == server)
+    }
+
     pub(super) fn warn(&mut self, about: &'static str, Message { fact, hint }: Message) {
         self.add_finding(FindingSeverity::Warn, about, fact, &hint.unwrap_or_default());
     }
