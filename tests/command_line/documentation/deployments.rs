@@ -41,7 +41,8 @@ pub(crate) fn keep_jobs_out() -> String {
     let mut code = code_below("docs/guide/deployments.md", "Keep cron jobs out of a deployment");
     let (command, script) = (code.pop().expect("a command"), code.concat());
     let file = "without-cron.sh";
-    format!("[ -e {file} ] || cat >{file} <<\\END\n{script}END\nchmod +x {file}\n{command}")
+    // The `chmod` in a reader's PATH is a stub.
+    format!("[ -e {file} ] || cat >{file} <<\\END\n{script}END\n/bin/chmod +x {file}\n{command}")
 }
 
 pub(super) fn several_steps_in_man_page() -> String {
