@@ -4,8 +4,12 @@ BEGIN {
     FS = "\t"
     # Of a long list, the first few tests show what kind of test is meant.
     most_shown = 3
+    # The summary must fit into the end of a truncated CI log.
+    most_lines_per_failure = 12
+    longest_line = 500
     while ((getline line < log_file) > 0) {
         split(line, word, " ")
+        collect_assertion(line, word)
         if (line == "failures:") {
             listed = 0
         } else if (line ~ /^    /) {
@@ -22,6 +26,37 @@ BEGIN {
             if (word[8] in is_program) add_failure(word[8])
         }
     }
+}
+
+# Keeps the panics of each test, and the violations of each test program, without backtraces. `source` is the test or
+# program whose output this is. With --nocapture there is none, so the thread's name identifies the test.
+function collect_assertion(line, word) {
+    if (line ~ /^(---- |test |note: |error: |stack backtrace:|failures:|running )/) panicking = ""
+    if (line ~ /^---- .* stdout ----$/) {
+        source = word[2]
+    } else if (line ~ /^running the test program /) {
+        source = word[5]
+    } else if (line ~ /^running [0-9]+ tests?$/) {
+        source = ""
+    } else if (line ~ /^(thread .* )?panicked at /) {
+        panicking = source != "" ? source : substr(word[2], 2, length(word[2]) - 2)
+        keep(panicking, substr(line, index(line, "panicked at ")))
+    } else if (line ~ /^ *(BROKEN \(|VIOLATION |NEVER REACHED|EXCUSED TOO OFTEN)/) {
+        keep(source, line)
+    } else if (panicking != "" && line != "") {
+        keep(panicking, line)
+    }
+}
+
+function keep(test, line) {
+    if (++line_count[test] > most_lines_per_failure) return
+    if (length(line) > longest_line) line = substr(line, 1, longest_line) "..."
+    assertion[test] = assertion[test] "        " line "\n"
+}
+
+function print_failure(test) {
+    printf "    %s\n%s", test, assertion[test]
+    if (line_count[test] > most_lines_per_failure) print "        ..."
 }
 
 function add_failure(test) {
@@ -48,6 +83,6 @@ END {
         if (reason in left_out) printf "    and %d more\n", left_out[reason]
     }
     if (failed) print "\n== failed tests"
-    for (i = 1; i <= failed; i++) print "    " failures[i]
+    for (i = 1; i <= failed; i++) print_failure(failures[i])
     printf "\n%d passed, %d failed, %d skipped\n", ran - failed - skipped, failed, skipped
 }

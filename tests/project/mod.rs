@@ -8,3 +8,5 @@ mod layers;
 pub(crate) mod packages;
 /// The scripts that run the checks of a release.
 mod release_check;
+/// The summary at the end of `make test`.
+mod test_summary;

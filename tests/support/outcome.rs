@@ -155,12 +155,12 @@ impl Outcome {
     pub(crate) fn check(&self, holds: bool, expected: &str) {
         assert!(
             holds,
-            "expected {expected}\ncommand: {}\nended:   {} after {:?}\nstdout:  {:?}\nstderr:  {:?}\nkeys:\n{}",
-            self.command,
+            "expected {expected}\nended:   {} after {:?}\nstdout:  {:?}\nstderr:  {:?}\ncommand: {}\nkeys:\n{}",
             self.status,
             self.took,
             self.stdout_text(),
             self.stderr_text(),
+            self.command,
             self.server.as_ref().map_or(String::new(), Client::keys),
         );
     }
