@@ -128,8 +128,8 @@ fn a_deployment_that_is_cancelled_while_it_waits_for_a_job_leaves_no_lock() {
         let mut step = reader.shell(&keep_jobs_out()).without_terminal().spawn();
         wait_for_a_waiter(&reader, "prod-cron-x");
         step.signal(signal);
-        let_finish(&reader, [job]);
         step.finish().any_output().expect_status(143);
+        let_finish(&reader, [job]);
         assert!(reader.calls().is_empty(), "{signal}");
         for key in [JOB, "prod-cron-x", "deploy"] {
             assert!(!reader.server.redis.exists(key), "{key}, {signal}");
