@@ -68,6 +68,20 @@ fn one_token_holds_all_locks_that_match_a_pattern() {
 }
 
 #[test]
+fn release_of_a_pattern_says_why_it_released_nothing() {
+    // The locks have expired, or Redis has lost their records too.
+    for loss in [&["DEL", "prod-a", "prod-b"][..], &["FLUSHALL"]] {
+        let server = Server::start();
+        run_each_once(&server, &["prod-a", "prod-b"]);
+        let token = run(&server, &["acquire", "-n", "--ttl", "1h", "prod-*"]).stdout_text();
+        server.redis.send(loss);
+        run(&server, &["release", "--token", token.trim_end(), "prod-*"])
+            .stderr("redlock-run: released 0 locks; no matching lock was held with this token\n")
+            .expect_status(79);
+    }
+}
+
+#[test]
 fn either_all_locks_are_taken_or_none() {
     let server = Server::start();
     let mut holder = job(&server, "b", &[], SLEEPS);
