@@ -129,25 +129,52 @@ fn without_queue_a_worker_warns_and_uses_the_names_of_1_8_2() {
 
 /// The lock and the list would be in different databases, so no task could ever be finished.
 #[test]
-fn a_worker_refuses_a_database_that_redis_cli_ignores_and_works_with_the_advised_url() {
-    let Some(cli) = tools::find("redis-cli") else { return };
-    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
-    let url = |suffix| format!("{}{suffix}", server.tcp_url());
-    let start = |suffix| {
-        let run = queue_script("worker", &["sh", "-c", "echo $0 >>started"]);
-        run.env("REDLOCK_RUN_URL", url(suffix)).in_dir(dir.path()).spawn()
-    };
-    push(&server, &["c in database 0".into()]);
-    for suffix in ["?db=2", "/?db=2", "?user=default&db=12"] {
-        let mut worker = start(suffix);
-        worker.wait_for_stderr("write the database as in redis://HOST/2");
-        worker.finish().any_output().expect_status(1);
+fn a_worker_refuses_a_url_in_which_redis_cli_reads_another_database() {
+    let server = Server::start_on_port(&[]);
+    for suffix in [
+        "?db=2",
+        "/?db=2",
+        "?user=default&db=12",
+        "?db=02",
+        "?db=+2",
+        "/2?db=0",
+        "/1?db=12",
+        "/10?db=1",
+        "/2?db=2&db=3",
+        "//2",
+    ] {
+        let url = format!("{}{suffix}", server.tcp_url());
+        let mut worker = queue_script("worker", &["echo"]).env("REDLOCK_RUN_URL", url).spawn();
+        wait_until(&format!("the worker refuses {suffix}"), SOON, || worker.status().is_some());
+        worker.finish().stderr_contains("write the database as in redis://HOST/2").expect_status(1);
     }
-    let redis = |command: &[&str]| Run::of(&cli, [&["-u", &url("/2")], command].concat()).finish();
-    redis(&["RPUSH", "tasks", "c in database 2"]).stdout("1\n").expect_status(0);
-    let _worker = start("/2");
-    wait_until("the task is done", SOON, || redis(&["LLEN", "tasks"]).stdout_text() == "0\n");
-    assert_eq!(dir.read("started"), "c in database 2");
+}
+
+#[test]
+fn a_worker_does_a_task_once_if_redis_cli_reads_the_same_database() {
+    let Some(cli) = tools::find("redis-cli") else { return };
+    for (suffix, database) in [
+        ("/2", "2"),
+        ("/2?db=2", "2"),
+        ("/10?db=010&family=0", "10"),
+        ("/2?db=3&db=2", "2"),
+        ("?db=0", "0"),
+        ("/?db=00", "0"),
+        ("//", "0"),
+    ] {
+        let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+        let redis = |command: &[&str]| {
+            Run::of(&cli, [&["-u", &server.tcp_url(), "-n", database], command].concat()).finish()
+        };
+        redis(&["RPUSH", "tasks", "c 1"]).stdout("1\n").expect_status(0);
+        let run = queue_script("worker", &["sh", "-c", "echo $0 >>started"]).in_dir(dir.path());
+        let mut worker = run.env("REDLOCK_RUN_URL", server.tcp_url() + suffix).spawn();
+        wait_until(&format!("the task is done with {suffix}"), SOON, || {
+            assert!(worker.status().is_none(), "{suffix}: {}", worker.stderr_so_far());
+            redis(&["LLEN", "tasks"]).stdout_text() == "0\n"
+        });
+        assert_eq!(dir.read("started"), "c 1", "{suffix}");
+    }
 }
 
 #[test]
