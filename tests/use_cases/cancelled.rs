@@ -4,14 +4,13 @@
 //! cancellations of the example workflow on one server, and 200 on three.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::{SIGINT, SIGKILL, SIGSTOP, SIGTERM};
 
-use super::examples::example;
+use super::github::{Step, steps_of_the_example};
 use crate::command_line::documentation::code_below;
 use crate::command_line::documentation::deployments::COPIED_TRAP_SCRIPTS;
 use crate::support::jobs::write_executable;
@@ -30,26 +29,6 @@ echo $PIPELINE >>log
 /// How long the runner gives a step after INT, and again after TERM. GitHub gives it 7.5 s and
 /// 2.5 s.
 const GRACE_TIME: Duration = Duration::from_millis(150);
-
-struct Step {
-    script: String,
-    /// It also runs after a failure or a cancellation, if the token has been exported.
-    cleans_up: bool,
-}
-
-fn steps_of_the_example() -> Vec<Step> {
-    let text = fs::read_to_string(example("github/several-steps.yml")).expect("the example");
-    let step = |text: &str| {
-        let (head, script) = text.split_once("run: ").expect("the step's commands");
-        let condition = head.lines().find_map(|line| line.trim().strip_prefix("if: "));
-        assert!(
-            condition.is_none_or(|it| it == "always() && env.REDLOCK_RUN_HELD != ''"),
-            "{head}"
-        );
-        Step { script: script.trim_start_matches('|').to_owned(), cleans_up: condition.is_some() }
-    };
-    text.split("- name: ").skip(1).map(step).collect()
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cancellation {

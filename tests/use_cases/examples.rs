@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::SIGTERM;
 
+use crate::command_line::documentation::code_below;
 use crate::support::flavour::Flavour;
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::wait::SOON;
@@ -40,6 +41,16 @@ pub(super) fn ci_step(file: &str, dir: &JobDir, number: u32) -> Run {
     let git = format!("git() {{ echo {number}; }}");
     dir.script("step", &[&*git].into_iter().chain(commands).collect::<Vec<_>>().join("\n"));
     Run::of("bash", ["-e", "step"]).env("CI_PIPELINE_IID", number.to_string()).in_dir(dir.path())
+}
+
+/// Gives the `acquire` in `script` the guide's `--newest`, for a commit with the time `commit`.
+pub(super) fn with_newest(script: &str, commit: u32) -> String {
+    let heading = "Never deploy an older commit over a newer one";
+    let line = code_below("docs/guide/deployments.md", heading).remove(0);
+    let option =
+        &line[line.find("--newest").expect("the option")..line.find("--key").expect("a key")];
+    let script = script.replace("redlock-run acquire ", &format!("redlock-run acquire {option}"));
+    format!("git() {{ echo {commit}; }}\n{script}")
 }
 
 #[test]
@@ -130,31 +141,6 @@ fn a_cancelled_step_ends_its_job_and_frees_the_lock() {
         wait_until("the job is dead and the lock free", SOON, || {
             job.is_dead() && !server.redis.exists("deploy-production")
         });
-    }
-}
-
-/// Runs the steps as GitHub does: each in its own shell, with the variables that earlier steps have
-/// exported.
-#[test]
-fn a_workflow_holds_its_lock_between_steps_and_releases_it_after_a_failure() {
-    let (server, dir) = (Server::start(), JobDir::new());
-    write_executable(&dir.path().join("deploy.sh"), "#!/bin/sh\necho deployed\n", 0o755);
-    write_executable(&dir.path().join("test.sh"), "#!/bin/sh\nexit 3\n", 0o755);
-    dir.script("exported", "");
-    let text = fs::read_to_string(example("github/several-steps.yml")).expect("the example");
-    let steps: Vec<&str> = text.split("- name: ").skip(1).collect();
-    assert!(steps.len() == 4 && steps[3].contains("if: always()"), "{steps:?}");
-    let results = [("", 0, true), ("deployed\n", 0, true), ("", 3, true), ("", 0, false)];
-    for (step, (output, code, is_held)) in steps.into_iter().zip(results) {
-        let (_, commands) = step.split_once("run: ").expect("the step's commands");
-        let script = format!("set -a; . ./exported; set +a\n{}", commands.trim_start_matches('|'));
-        let run = Run::of("bash", ["-ec", &script]).env("REDLOCK_RUN_URL", server.url());
-        run.env("GITHUB_ENV", "exported")
-            .in_dir(dir.path())
-            .finish()
-            .stdout(output)
-            .expect_status(code);
-        assert_eq!(server.redis.exists("staging"), is_held, "{step}");
     }
 }
 

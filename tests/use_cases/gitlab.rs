@@ -6,7 +6,7 @@ use nix::sys::signal::Signal::SIGTERM;
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
-use super::examples::example;
+use super::examples::{example, with_newest};
 use crate::support::jobs::{SLEEPS, write_executable};
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Server, wait_until};
@@ -15,14 +15,17 @@ use crate::support::{JobDir, Run, Server, wait_until};
 const MAIN: &[&str] = &["before_script", "script"];
 const AFTER: &[&str] = &["after_script"];
 
-fn shell(sections: &[&str], server: &Server, dir: &JobDir) -> Run {
+fn script(sections: &[&str]) -> String {
     let text = fs::read_to_string(example("gitlab/several-steps.yml")).expect("the example");
     let lines_of = |section: &&str| {
         let (_, below) = text.split_once(&format!("\n  {section}:\n")).expect("the section");
         below.lines().map_while(|line| line.strip_prefix("    - "))
     };
-    let script = sections.iter().flat_map(lines_of).collect::<Vec<_>>().join("\n");
-    let run = Run::of("bash", ["-eo", "pipefail", "-c", &script]).in_own_process_group();
+    sections.iter().flat_map(lines_of).collect::<Vec<_>>().join("\n")
+}
+
+fn shell(script: &str, server: &Server, dir: &JobDir) -> Run {
+    let run = Run::of("bash", ["-eo", "pipefail", "-c", script]).in_own_process_group();
     run.env("REDLOCK_RUN_URL", server.url()).in_dir(dir.path())
 }
 
@@ -37,10 +40,10 @@ fn checkout(test: &str) -> JobDir {
 fn the_job_deploys_and_releases_its_lock_whether_or_not_its_test_passes() {
     for code in [0, 3] {
         let (server, dir) = (Server::start(), checkout(&format!("exit {code}")));
-        let mut main = shell(MAIN, &server, &dir).spawn();
+        let mut main = shell(&script(MAIN), &server, &dir).spawn();
         main.finish().stdout("deployed\n").expect_status(code);
         assert!(server.redis.exists("staging"));
-        shell(AFTER, &server, &dir).finish().expect_status(0);
+        shell(&script(AFTER), &server, &dir).finish().expect_status(0);
         assert!(!server.redis.exists("staging"));
     }
 }
@@ -48,16 +51,30 @@ fn the_job_deploys_and_releases_its_lock_whether_or_not_its_test_passes() {
 #[test]
 fn a_cancelled_job_releases_only_a_lock_that_it_has_taken() {
     let (server, dirs) = (Server::start(), [checkout(SLEEPS), checkout(SLEEPS)]);
-    let holder = shell(MAIN, &server, &dirs[0]).spawn();
+    let holder = shell(&script(MAIN), &server, &dirs[0]).spawn();
     dirs[0].one("sleep");
-    let waiter = shell(MAIN, &server, &dirs[1]).spawn();
+    let waiter = shell(&script(MAIN), &server, &dirs[1]).spawn();
     wait_until("the second job waits", SOON, || server.waiters() == 1);
     for (job, dir, stays_held) in &mut [(waiter, &dirs[1], true), (holder, &dirs[0], false)] {
         killpg(Pid::from_raw(job.pid()), SIGTERM).expect("the process group to exist");
         job.finish().any_output().expect_signal(SIGTERM);
         wait_until("the step has exited", SOON, || dir.processes().is_empty());
-        shell(AFTER, &server, dir).finish().expect_status(0);
+        shell(&script(AFTER), &server, dir).finish().expect_status(0);
         assert_eq!(server.redis.exists("staging"), *stays_held);
+    }
+}
+
+#[test]
+fn with_newest_an_outdated_job_fails_before_it_deploys() {
+    let server = Server::start();
+    for (commit, output, code) in
+        [(20, "deployed\ntested\n", 0), (10, "", 75), (30, "deployed\ntested\n", 0)]
+    {
+        let dir = checkout("echo tested");
+        let mut main = shell(&with_newest(&script(MAIN), commit), &server, &dir).spawn();
+        main.finish().stdout(output).any_output().expect_status(code);
+        shell(&script(AFTER), &server, &dir).finish().expect_status(0);
+        assert!(!server.redis.exists("staging"), "{commit}");
     }
 }
 

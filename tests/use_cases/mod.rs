@@ -14,6 +14,8 @@ mod devices;
 mod examples;
 /// Servers and hosts for which a test lets time pass.
 mod fleet;
+/// A GitHub workflow that holds a lock over several steps.
+mod github;
 /// A GitLab job that holds a lock over several steps.
 mod gitlab;
 /// What monitoring says of a job with `--schedule`, situation by situation.
