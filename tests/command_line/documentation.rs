@@ -97,6 +97,12 @@ pub(crate) fn code_below(page: &str, heading: &str) -> Vec<String> {
     blocks(&section(page, heading)).into_iter().map(|(_, lines)| lines).collect()
 }
 
+/// The first inline code below `heading` that begins with `start`.
+#[track_caller]
+pub(crate) fn inline_code(page: &str, heading: &str, start: &str) -> String {
+    steps::command_in(&section(page, heading), start).to_owned()
+}
+
 /// The sections whose code blocks need more than a fresh Redis. The submodules run them.
 const PROCEDURES: [(&str, &str); 18] = [
     ("docs/redis/restart-and-move.md", "Restart Redis"),

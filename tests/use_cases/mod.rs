@@ -30,6 +30,8 @@ mod queue;
 mod real_programs;
 /// A daemon with `--standby`: hand-overs, and what monitoring says of them.
 mod standby;
+/// The example units under a real systemd.
+mod systemd;
 /// Random histories, and what monitoring says of them.
 mod truth;
 /// Two projects that have copied the examples share one Redis.
