@@ -1,6 +1,7 @@
 //! The examples under real CI runners and with real jobs. The tests are ignored, except by
 //! `scripts/test-real`, which installs the programs and takes the network away.
 
+mod beat;
 mod crontab_tools;
 mod github;
 mod gitlab;

@@ -10,6 +10,9 @@ use crate::use_cases::examples::example;
 
 const RELEASES: [&str; 2] = ["releases/1", "releases/2"];
 
+const PLAYBOOK: &str =
+    "- hosts: localhost\n  gather_facts: false\n  tasks:\n    - import_tasks: task.yml\n";
+
 struct Rollout {
     dir: JobDir,
     server: Server,
@@ -42,6 +45,12 @@ impl Rollout {
         self.shell("unshare --uts sh -e job");
     }
 
+    /// The example's task, which writes the file `shop` in this directory.
+    fn ansible_example(&self) -> String {
+        let task = fs::read_to_string(example("cron/ansible.yml")).expect("the example");
+        task.replace("/etc/cron.d/", &format!("{}/", self.dir.path().display()))
+    }
+
     fn keys(&self) -> String {
         self.shell("redlock-run status | cut -f 1")
     }
@@ -51,13 +60,8 @@ impl Rollout {
 #[ignore = "make test-real"]
 fn the_job_of_ansible_keeps_its_key_and_runs_once_during_a_rollout() {
     let rollout = Rollout::new();
-    let (home, task) =
-        (rollout.dir.path().display(), fs::read_to_string(example("cron/ansible.yml")));
-    let task = task.expect("the example").replace("/etc/cron.d/shop", &format!("{home}/shop"));
-    rollout.dir.script(
-        "play.yml",
-        "- hosts: localhost\n  gather_facts: false\n  tasks:\n    - import_tasks: task.yml\n",
-    );
+    let task = rollout.ansible_example();
+    rollout.dir.script("play.yml", PLAYBOOK);
     for release in RELEASES {
         rollout.shell(&format!("mkdir -p {release}"));
         rollout.program(&format!("{release}/backup"), &format!("echo {release}"));
@@ -73,6 +77,55 @@ fn the_job_of_ansible_keeps_its_key_and_runs_once_during_a_rollout() {
     rollout.dir.script("task.yml", &task.replace(".log", ".log &"));
     assert!(rollout.shell("! ansible-playbook play.yml").contains("remove the &"));
     assert!(rollout.dir.read("shop").contains(RELEASES[1]));
+}
+
+/// Installs the backup with a `cron` task that has the argument `place`. Then replaces that task with
+/// the example, followed by the old task with the argument `state`, if there is one. Returns the
+/// backup's lines from all crontabs.
+fn lines_after_switching(place: &str, state: Option<&str>) -> Vec<String> {
+    let rollout = Rollout::new();
+    // The machine's own crontabs must stay as they are.
+    let keep_here = r#"for last; do :; done
+        if [ "$last" = -l ]; then cat "$HOME/user"; else cp "$last" "$HOME/user"; fi"#;
+    rollout.program("crontab", keep_here);
+    rollout.dir.script("user", "");
+    rollout.dir.script("play.yml", PLAYBOOK);
+    let play = |tasks: &str| {
+        rollout.dir.script("task.yml", tasks);
+        rollout.shell("PATH=$HOME:$PATH ansible-playbook play.yml");
+        let lines = rollout.shell("grep -hs '[.]/backup' user backups shop || :");
+        lines.lines().map(String::from).collect::<Vec<_>>()
+    };
+    let place = place.replace("/etc/cron.d", &rollout.dir.path().to_string_lossy());
+    let old_task = format!(
+        "- ansible.builtin.cron:\n    name: backup\n    minute: '30'\n    hour: '2'\n    \
+         job: cd /srv/shop && ./backup\n    user: shop\n    {place}\n"
+    );
+    assert_eq!(play(&old_task).len(), 1, "{place}");
+    let removal = state.map(|state| format!("{old_task}    {state}\n")).unwrap_or_default();
+    play(&(rollout.ansible_example() + &removal))
+}
+
+/// The user's crontab, another file in /etc/cron.d, and the file that the example overwrites.
+const PLACES: [&str; 3] = ["", "cron_file: /etc/cron.d/backups", "cron_file: /etc/cron.d/shop"];
+
+#[test]
+#[ignore = "make test-real"]
+fn with_state_absent_on_the_old_task_only_the_locked_line_is_left() {
+    let text = fs::read_to_string(example("cron/ansible.yml")).expect("the example");
+    let state = text.split('`').find(|code| code.starts_with("state:"));
+    for place in PLACES {
+        let lines = lines_after_switching(place, state);
+        assert!(matches!(&lines[..], [line] if line.contains("redlock-run")), "{place}: {lines:?}");
+    }
+}
+
+#[test]
+#[ignore = "make test-real"]
+fn deleting_the_old_task_leaves_its_line_beside_the_locked_one() {
+    for place in &PLACES[..2] {
+        assert_eq!(lines_after_switching(place, None).len(), 2, "{place}");
+    }
 }
 
 #[test]

@@ -110,7 +110,7 @@ enum Request {
     Stop,
 }
 
-fn line_of_the_unit() -> String {
+pub(super) fn line_of_the_unit() -> String {
     let unit = fs::read_to_string(example("standby/beat.service")).expect("the example");
     unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command").to_owned()
 }
