@@ -382,7 +382,9 @@ fn a_distant_node_does_not_use_up_the_ttl_of_many_locks() {
     let distant = Far::with_delay(&servers[2].socket(), Duration::from_millis(700));
     let urls = format!("{} {} {}", servers[0].url(), servers[1].url(), distant.url());
     let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
-    let line = format!("acquire -w 20s --ttl 10s {}", keys.join(" "));
+    // Slots need no lookup. The distant node could answer during a slow one, and would then no
+    // longer count as lagging.
+    let line = format!("acquire -w 20s --ttl 10s {}:slot:1", keys.join(":slot:1 "));
     let acquire = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls).finish();
     acquire.any_output().expect_status(0);
     assert!(keys.iter().all(|key| servers[0].redis.exists(key)));
