@@ -3,8 +3,8 @@
 use super::faults;
 use super::options::HeldLock;
 use super::retry::retry_on_temporary_fault;
-use super::round::{majority_decision, vote};
-use crate::client::{Fault, Interrupt, Interrupted, Nodes};
+use super::round::{is_decided, majority_decision, vote};
+use crate::client::{Answers, Fault, Interrupt, Interrupted, Nodes};
 use crate::clock::BootTime;
 use crate::key::Key;
 use crate::protocol::{LockMode, RepairLockRequest, SwapToken};
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long to retry moving one lock while Redis is unavailable.
 const SWAP_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All waits for nodes that lag behind may together use up this fraction of the locks' TTL.
+/// Once a majority has moved every lock, the other nodes get this fraction of the TTL to catch up.
 const TTL_SHARE_FOR_LAGGING_NODE: u32 = 10;
 
 pub(super) struct TokenChange {
@@ -28,19 +28,23 @@ pub(super) struct TokenChange {
 impl TokenChange {
     /// Moves all `locks`. A fault comes with the index of the last lock that may have been moved.
     ///
-    /// A minority that lags behind is waited for only once a majority has moved every lock, because
-    /// the other locks could expire meanwhile.
+    /// Each move waits for all responsive nodes, until half of the oldest lock's remaining lease has
+    /// passed. After that a majority is enough, because a distant node would let the locks expire.
+    /// The nodes that missed a move catch up at the end.
     pub(super) fn apply(
         &self,
         nodes: &mut Nodes,
         locks: &[(&Key, HeldLock)],
         interrupt: &mut dyn Interrupt,
     ) -> Result<(), (usize, Fault)> {
-        let expires_at = BootTime::now() + self.ttl;
+        let now = BootTime::now();
+        let expires_at = now + self.ttl;
+        let (oldest_key, oldest) = &locks[0];
+        let wait_for_all_until = now + oldest.lease.valid_until.saturating_duration_since(now) / 2;
         let last = locks.len() - 1;
         let mut lagging = Vec::new();
         for (at, (key, held)) in locks.iter().enumerate() {
-            let moved = self.move_on_majority(nodes, key, held, interrupt);
+            let moved = self.move_on_majority(nodes, key, held, wait_for_all_until, interrupt);
             lagging.push(moved.map_err(|fault| (at, fault))?);
         }
         let until = BootTime::now() + self.ttl / TTL_SHARE_FOR_LAGGING_NODE;
@@ -52,7 +56,7 @@ impl TokenChange {
         if BootTime::now() >= expires_at {
             return Err((
                 last,
-                faults::lock_vanished_fault(&nodes.describe_addresses(), locks[0].0),
+                faults::lock_vanished_fault(&nodes.describe_addresses(), oldest_key),
             ));
         }
         Ok(())
@@ -68,13 +72,17 @@ impl TokenChange {
         nodes: &mut Nodes,
         key: &Key,
         held: &HeldLock,
+        wait_for_all_until: BootTime,
         interrupt: &mut dyn Interrupt,
     ) -> Result<Vec<usize>, Fault> {
         let until = BootTime::now() + SWAP_RETRY_TIMEOUT;
+        let swap = self.swap(key, held);
+        let enough =
+            |answers: &Answers<bool>| BootTime::now() >= wait_for_all_until && is_decided(answers);
         let lagging = retry_on_temporary_fault(until, interrupt, |interrupt| {
             nodes.without_silent_minority(|nodes| {
                 let answers =
-                    nodes.ask_all_nodes(self.swap(key, held), BootTime::NEVER, interrupt)?;
+                    nodes.ask_all_nodes_until(&swap, BootTime::NEVER, interrupt, enough)?;
                 let lags = |index: &usize| answers[*index].as_ref().and_then(vote) != Some(true);
                 let lagging = (0..answers.len()).filter(lags).collect();
                 Ok(majority_decision(answers)?.then_some(lagging))

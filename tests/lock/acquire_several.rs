@@ -376,18 +376,30 @@ fn a_distant_node_gets_each_lock_too() {
     }
 }
 
-#[test]
-fn a_distant_node_does_not_use_up_the_ttl_of_many_locks() {
+/// Acquires `count` locks with a TTL of 10 s, while one of three nodes replies after `delay`.
+/// `suffix` follows each name on the command line.
+fn assert_locks_outlast_a_distant_node(count: usize, suffix: &str, delay: Duration) {
     let servers = [(); 3].map(|()| Server::start());
-    let distant = Far::with_delay(&servers[2].socket(), Duration::from_millis(700));
+    let distant = Far::with_delay(&servers[2].socket(), delay);
     let urls = format!("{} {} {}", servers[0].url(), servers[1].url(), distant.url());
-    let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
-    // Slots need no lookup. The distant node could answer during a slow one, and would then no
-    // longer count as lagging.
-    let line = format!("acquire -w 20s --ttl 10s {}:slot:1", keys.join(":slot:1 "));
+    let keys: Vec<_> = (0..count).map(|number| format!("k{number}")).collect();
+    let names: Vec<_> = keys.iter().map(|key| format!("{key}{suffix}")).collect();
+    let line = format!("acquire -w 20s --ttl 10s {}", names.join(" "));
     let acquire = Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls).finish();
     acquire.any_output().expect_status(0);
     assert!(keys.iter().all(|key| servers[0].redis.exists(key)));
+}
+
+#[test]
+fn a_distant_node_does_not_use_up_the_ttl_of_many_locks() {
+    assert_locks_outlast_a_distant_node(20, "", Duration::from_millis(700));
+}
+
+/// This node misses no timeout, so it is never skipped as silent.
+#[test]
+fn a_distant_node_that_answers_in_time_does_not_use_up_the_ttl_either() {
+    // Slots need no lookup, which would take the unoptimised program several seconds.
+    assert_locks_outlast_a_distant_node(80, ":slot:1", Duration::from_millis(150));
 }
 
 #[test]
