@@ -38,14 +38,20 @@ fn enter_new_network() -> io::Result<()> {
     if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: all zero is a valid value of this plain structure.
-    let mut loopback: libc::ifreq = unsafe { std::mem::zeroed() };
-    for (to, from) in loopback.ifr_name.iter_mut().zip(*b"lo") {
-        *to = from.try_into().expect("ASCII");
-    }
-    loopback.ifr_ifru.ifru_flags = libc::IFF_UP.try_into().expect("a small number");
+    let loopback = interface_request("lo", libc::IFF_UP);
     let socket = UdpSocket::bind("0.0.0.0:0")?;
     // SAFETY: the descriptor is open and `loopback` outlives the call.
     unsafe { set_interface_flags(socket.as_raw_fd(), &raw const loopback) }?;
     Ok(())
+}
+
+/// The argument of an ioctl(2) that gives the interface `name` these `flags`.
+pub(super) fn interface_request(name: &str, flags: libc::c_int) -> libc::ifreq {
+    // SAFETY: all zero is a valid value of this plain structure.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
+        *to = from.try_into().expect("ASCII");
+    }
+    request.ifr_ifru.ifru_flags = flags.try_into().expect("a small number");
+    request
 }

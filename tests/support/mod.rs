@@ -22,6 +22,8 @@ pub(crate) mod job_dir;
 pub(crate) mod jobs;
 pub(crate) mod lanes;
 pub(crate) mod lease;
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) mod links;
 #[allow(dead_code)] // Parts are used only by other test programs.
 pub(crate) mod moment;
 #[allow(dead_code)] // Parts are used only by other test programs.

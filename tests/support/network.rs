@@ -120,7 +120,8 @@ fn enter(namespace: &File) {
     assert_eq!(done, 0, "{}", io::Error::last_os_error());
 }
 
-fn ip(lines: &[String]) {
+/// Runs these commands of ip(8) in the network namespace of this thread.
+pub(super) fn ip(lines: &[String]) {
     use std::io::Write as _;
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     writeln!(file, "{}", lines.join("\n")).expect("the commands to be written");
