@@ -11,7 +11,7 @@ use nix::sys::signal::Signal::SIGKILL;
 use crate::support::jobs::{Gate, SLEEPS};
 use crate::support::links::Link;
 use crate::support::wait::{SOON, watch_until};
-use crate::support::{Server, in_parallel, wait_until};
+use crate::support::{Server, in_parallel, stalls, wait_until};
 use servers::Access::{Plain, TlsAndPassword};
 use servers::{Regions, call_directly, token_of, tokens};
 
@@ -65,14 +65,25 @@ fn after_acquire_the_steps_survive_the_loss_of_a_near_server() {
 #[test]
 fn every_acquire_of_one_lock_reaches_the_distant_server() {
     let pid = format!("-n --pid {} job", std::process::id());
-    let variants = [&pid, "-n --slots 2 job", "-n --newest 5 job", "-n jo*", "--wait 900ms job"];
-    in_parallel(5, |index| {
+    let variants = [&pid, "-n --slots 2 job", "-n --newest 5 job", "-n jo*"];
+    in_parallel(4, |index| {
         Regions::run(TlsAndPassword, &[1, 30, 300], |regions| {
             // A pattern matches only a lock that has been used.
             call_directly(&regions.servers, "-k job true").expect_status(0);
             let mut call = regions.spawn(&format!("acquire -t 1h {}", variants[index as usize]));
             regions.expect_everywhere(&token_of(call.finish()))
         });
+    });
+}
+
+#[test]
+fn acquire_reaches_the_distant_server_after_its_wait_limit() {
+    Regions::run(TlsAndPassword, &[1, 1, 300], |regions| {
+        // A stall can make even the near servers miss so short a limit.
+        let acquired = stalls::until_conclusive(|| {
+            Some(regions.call("acquire --wait 300ms -t 1h job")).filter(|it| it.code() != Some(69))
+        })?;
+        regions.expect_everywhere(&token_of(acquired))
     });
 }
 

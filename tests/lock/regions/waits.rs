@@ -20,7 +20,9 @@ const PATIENT: &str = "--command-timeout 5s";
 /// skipped instead.
 #[track_caller]
 fn expect_waiting(call: &mut Running) -> Option<()> {
-    let has_exited = call.exits_within(Duration::from_millis(200));
+    // A call that does not wait needs this time to exit.
+    std::thread::sleep(Duration::from_millis(200));
+    let has_exited = call.status().is_some();
     stalls::await_probes();
     if stalls::since(call.started()) > PROMPTLY / 2 && call.started().elapsed() > PROMPTLY * 3 / 2 {
         skip(stalls::TOO_SLOW);
