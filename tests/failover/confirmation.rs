@@ -6,7 +6,7 @@ use crate::lock::waiters::{Waiters, all_succeed, end};
 use crate::support::cluster::Cluster;
 use crate::support::jobs::{Gate, SLEEPS};
 use crate::support::sentinels::{MASTER, SentinelGroup};
-use crate::support::wait::{SOON, stays};
+use crate::support::wait::SOON;
 use crate::support::{Run, Running, stalls, wait_until};
 
 fn at(group: &SentinelGroup, args: &[&str]) -> Run {
@@ -106,19 +106,23 @@ fn the_first_waiter_keeps_its_place_while_no_replica_confirms_its_lock() {
     wait_until("a waiter has tried to take the lock", SOON, || {
         master.get("job:fence") != fencing_token
     });
-    // The waiter asks again 300 ms before an offer of the lock ends, so a longer stall rightly
-    // costs it its place.
-    let has_stalled = || {
-        stalls::await_probes();
-        stalls::longest_since(released) > Duration::from_millis(250)
-    };
-    stays("the first waiter has its entry", Duration::from_secs(2), || {
-        waiters.has(&runs[0]) || has_stalled()
+    let (watched, mut kept_entry) = (Instant::now(), true);
+    wait_until("the first waiter has retried for two seconds", SOON, || {
+        kept_entry &= waiters.has(&runs[0]);
+        watched.elapsed() > Duration::from_secs(2)
     });
     master.send(&["ACL", "SETUSER", "default", "+psync"]);
     all_succeed(runs);
-    if waiters.served() != "1 2 3" {
-        assert!(has_stalled(), "served {}", waiters.served());
+    let served = waiters.served();
+    if !kept_entry || served != "1 2 3" {
+        // An offer of the lock lasts 700 ms. The waiter sleeps for up to 400 ms, and needs the rest
+        // to ask the Sentinels and reconnect.
+        stalls::await_probes();
+        let stalled = stalls::most_within(Duration::from_millis(700), released);
+        assert!(
+            stalled > Duration::from_millis(250),
+            "kept its entry: {kept_entry}; served {served}; the machine stalled for {stalled:?}"
+        );
         crate::support::skip(stalls::TOO_SLOW);
     }
 }

@@ -89,6 +89,16 @@ pub(crate) fn longest_since(start: Instant) -> Duration {
     seen.iter().filter_map(length).max().unwrap_or_default()
 }
 
+/// The most stall time within any `period` since `start`. Short stalls add up if a process needs a
+/// chain of replies before a deadline.
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) fn most_within(period: Duration, start: Instant) -> Duration {
+    let from = SystemTime::now() - start.elapsed();
+    let seen = STALLS.lock().expect("not poisoned").clone();
+    let starts = seen.iter().filter(|(_, ended)| *ended > from).map(|(began, _)| from.max(*began));
+    starts.map(|began| between(began, began + period)).max().unwrap_or_default()
+}
+
 /// Asserts that less than `limit` has passed since `start`.
 #[track_caller]
 pub(crate) fn assert_within(what: &str, start: Instant, limit: Duration) {
