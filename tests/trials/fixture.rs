@@ -95,7 +95,6 @@ impl<'a> Fixture<'a> {
         let mut bystanders = Bystanders::start(server.dir(), &context.owner);
         let marker = format!("trial-{}-{}", context.owner, plan.number);
         let tree = context.scanner.register(&marker);
-        let watch = Watch::start(&tree);
         let url = proxy.as_ref().map_or_else(|| server.url(), |proxy| proxy.url().to_owned());
         let log = plan.had_child.then(|| bystanders.child_log().to_string_lossy().into_owned());
         let mut command = wrapper_command(plan, context, log.as_deref(), &marker);
@@ -109,6 +108,7 @@ impl<'a> Fixture<'a> {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
         let launched = Moment::now();
         let wrapper = command.spawn().expect("the program under test to start");
+        let watch = Watch::start(&tree, wrapper.id().cast_signed());
         let started = Stat::read(wrapper.id().cast_signed()).map_or(0, |stat| stat.started);
         if plan.had_child {
             bystanders.wait_for_child();

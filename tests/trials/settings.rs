@@ -108,7 +108,10 @@ impl Settings {
         if let Some(faults) = &self.faults {
             let _ = write!(line, " FAULT={faults}");
         }
-        for name in ["PLANT", "EXCUSE", "REDLOCK_RUN_BIN"] {
+        if self.excuse_machine {
+            line += " EXCUSE=machine";
+        }
+        for name in ["PLANT", "REDLOCK_RUN_BIN"] {
             if let Some(value) = text(name) {
                 let _ = write!(line, " {name}={value}");
             }

@@ -138,7 +138,9 @@ impl Verdict {
             processes.iter().any(|process| process.running_at > Some(deadline.certain));
         let by = alive_at.since(deadline.certain);
         let what = format!("{} alive {by} after {}", tree::list_pids(&processes), deadline.what);
-        let stalled = fixture.context.stalls.total(deadline.stalls_count_from, alive_at);
+        let from = deadline.stalls_count_from;
+        let of_machine = fixture.context.stalls.total(from, alive_at);
+        let stalled = of_machine.max(fixture.watch.stall_of_run(from, alive_at));
         let (cause, remark) = if !may_have_run {
             (Some(Cause::KillPending), " (with SIGKILL pending)".to_owned())
         } else if by <= stalled {

@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::moment::{Moment, Span};
+use crate::run_queue::RunQueueWaits;
 use crate::scanner::Stat;
 use crate::support::stalls::pin_to_cpu;
 use crate::tree::Tree;
@@ -18,6 +19,7 @@ const SLOW_POLL: Duration = Duration::from_millis(8);
 /// Samples the known live processes of a job. The scanner finds new ones.
 pub(crate) struct Watch {
     flags: Arc<Flags>,
+    waits: Arc<Mutex<RunQueueWaits>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -29,7 +31,9 @@ struct Flags {
 
 impl Watch {
     /// Starts the sampling thread.
-    pub(crate) fn start(tree: &Arc<Tree>) -> Self {
+    pub(crate) fn start(tree: &Arc<Tree>, wrapper: i32) -> Self {
+        let waits = Arc::<Mutex<RunQueueWaits>>::default();
+        let sampled_waits = Arc::clone(&waits);
         let flags = Arc::new(Flags::default());
         let (tree, shared) = (Arc::clone(tree), Arc::clone(&flags));
         let thread = thread::spawn(move || {
@@ -41,6 +45,9 @@ impl Watch {
                         Stat::sample(process.pid, process.started),
                     );
                 }
+                for pid in tree.guard().map(|(pid, _)| pid).into_iter().chain([wrapper]) {
+                    sampled_waits.lock().expect("not poisoned").sample(pid);
+                }
                 // Poll: these processes are not our children, and must not be disturbed.
                 thread::sleep(if shared.closely.load(Ordering::Relaxed) {
                     FAST_POLL
@@ -49,7 +56,14 @@ impl Watch {
                 });
             }
         });
-        Self { flags, thread: Some(thread) }
+        Self { flags, waits, thread: Some(thread) }
+    }
+
+    /// How long the guard or the wrapper had no processor between `from` and `to`, if that amounts
+    /// to a stall.
+    pub(crate) fn stall_of_run(&self, from: Moment, to: Moment) -> Span {
+        let waited = self.waits.lock().expect("not poisoned").between(from, to);
+        if waited > STALL.into() { waited } else { Span(0) }
     }
 
     /// Switches sampling every millisecond on or off. Leaving it on would take a core away from the
