@@ -7,9 +7,13 @@ use crate::support::wait::{SOON, stays};
 use crate::support::wait_until;
 
 /// Stands in for Celery. After TERM, it works on until the file `drained` exists.
+///
+/// Two close signals can merge, so counting them is not enough. The worker shows a TERM that systemd
+/// has sent to all processes.
 const DAEMON: &str = "trap 'say term; asked=yes' TERM
-say up
-until [ \"$asked\" ] && [ -s drained ]; do sleep 0.1; done
+(trap 'echo $HOST worker-term >>events' TERM; say up; await drained) &
+until [ \"$asked\" ] && [ -s drained ]; do sleep 0.1 & wait $!; done
+wait
 say down
 exit 143";
 
@@ -39,7 +43,7 @@ fn assert_handover(hosts: &Hosts) {
     hosts.systemd.dir.script("drained", "yes");
     hosts.await_event("web2", "up");
     let mut events = hosts.events("web1");
-    events.retain(|it| ["up", "term", "down", "on-failure"].contains(&&**it));
+    events.retain(|it| ["up", "term", "worker-term", "down", "on-failure"].contains(&&**it));
     assert_eq!(events, ["up", "term", "down"]);
     hosts.operator(&["status", "--failed", "--overdue", "beat"]).expect_status(0);
 }
