@@ -1,7 +1,7 @@
 //! `examples/queue`, with workers that are killed at random.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::SIGKILL;
 
@@ -216,7 +216,13 @@ fn killed_workers_lose_no_task_and_tasks_of_one_customer_never_overlap() {
     let mut workers: Vec<Running> = (0..4).map(|_| worker()).collect();
     let (mut random, mut killed) = (Rng::new(1, 0), 0);
     let queued = || server.redis.query::<u64>(&["LLEN", "tasks"]);
-    while queued() > 0 {
+    let (mut fewest, mut progressed_at) = (u64::MAX, Instant::now());
+    while let left @ 1.. = queued() {
+        if left < fewest {
+            (fewest, progressed_at) = (left, Instant::now());
+        }
+        let stuck_for = progressed_at.elapsed();
+        assert!(stuck_for < Duration::from_secs(90), "{left} tasks are stuck for {stuck_for:?}");
         std::thread::sleep(Duration::from_millis(500));
         // Kill either a redlock-run process or a whole worker: replacing a worker kills it.
         let runs = dir.named("redlock-run");
