@@ -1,13 +1,14 @@
 //! Follows the recipes for deployments beside other pipelines, through failures and outages.
 
 use std::fs;
+use std::time::Duration;
 
-use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGTERM};
+use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGTERM};
 
 use super::recipes::{WORKS, let_finish, starts, wait_for_a_waiter, working};
 use super::{Reader, blocks, code_below, page, section};
-use crate::support::wait::SOON;
-use crate::support::wait_until;
+use crate::support::wait::{SOON, watch_until};
+use crate::support::{Mode, Proxy, stalls, wait_until};
 
 /// The lock of a job that has run on every reader's server.
 pub(super) const JOB: &str = "prod-cron-web";
@@ -117,6 +118,41 @@ fn a_deployment_fails_before_any_job_has_run() {
     reader.server.redis.send(&["FLUSHALL"]);
     reader.run(&keep_jobs_out()).stderr_contains("no lock matches").expect_status(64);
     assert!(reader.calls().is_empty());
+}
+
+/// Returns `None` if the release was nearly over before the signal.
+fn cancel_during_release(signal: Signal) -> Option<()> {
+    let reader = Reader::new();
+    let (redis, proxy) = (&reader.server.redis, Proxy::on_port(&reader.server));
+    let keys: Vec<_> = (0..30).map(|number| format!("prod-cron-{number}")).collect();
+    for key in &keys {
+        redis.send(&["SET", &format!("{key}:fence"), "1798226275225092", "EX", "600"]);
+    }
+    let held = || redis.query::<usize>(&[&["EXISTS".into()], &keys[..]].concat());
+    reader.put("deploy.sh", WORKS);
+    let step = reader.shell(&keep_jobs_out()).env("REDLOCK_RUN_URL", proxy.url());
+    let mut step = step.without_terminal().spawn();
+    wait_until("the deployment has started", SOON, || starts(&reader) == 1);
+    assert_eq!(held(), keys.len());
+    proxy.set(Mode::Delay(Duration::from_millis(40)));
+    reader.dir.script("ends", "");
+    watch_until("the release has begun", || held() < keys.len());
+    step.signal(signal);
+    if held() < keys.len() / 2 {
+        return None;
+    }
+    let outcome = step.finish();
+    assert_eq!(held(), 0, "locks left after {signal}");
+    assert!(!redis.exists(JOB) && !redis.exists("deploy"), "{signal}");
+    outcome.stderr_contains("released 31 locks").expect_status(143);
+    Some(())
+}
+
+#[test]
+fn a_deployment_that_is_cancelled_during_its_release_frees_all_locks_and_fails() {
+    for signal in [SIGTERM, SIGINT, SIGHUP] {
+        stalls::until_conclusive(|| cancel_during_release(signal));
+    }
 }
 
 #[test]
