@@ -251,6 +251,8 @@ fn every_command_works_when_pasted() {
                 "console" => check_console_block(&reader, &lines),
                 "json" => assert!(lines.parse::<serde_json::Value>().is_ok(), "{lines}"),
                 "yaml" => check_yaml_excerpt(&lines),
+                // `real_programs::beat` gives these settings to Django.
+                "python" if file.ends_with("daemons.md") => {}
                 "python" => check_python_block(&reader, &lines),
                 "" => {
                     for line in lines.lines().filter(|line| line.starts_with("ACL ")) {

@@ -8,35 +8,40 @@ use nix::sys::signal::Signal::SIGTERM;
 use super::jobs::line_of_the_unit;
 use super::pipeline::SLOWLY;
 use super::real;
-use crate::command_line::documentation::inline_code;
+use crate::command_line::documentation::code_below;
 use crate::support::{JobDir, Run, Running, Server, wait_until};
 
-/// Each task has its own queue, and no worker. `pulse` shows that a leader has read its schedule.
+/// The Celery module of an ordinary Django project.
 const SHOP: &str = "
 import os
 from celery import Celery
-from celery.schedules import crontab
 
 os.environ['DJANGO_SETTINGS_MODULE'] = 'settings'
-app = Celery('shop', broker=os.environ['BROKER'])
-hour, minute = os.environ['DUE'].split(':')
-app.conf.beat_schedule = {
-    name: {'task': 'shop.' + name, 'schedule': schedule, 'options': {'queue': name}}
-    for name, schedule in [('daily', crontab(hour=hour, minute=minute)), ('pulse', 1)]
-}
+app = Celery('shop')
+app.config_from_object('django.conf:settings', namespace='CELERY')
 ";
 
+/// Each task has its own queue, and no worker. `pulse` shows that a leader has read its schedule.
 const DJANGO_SETTINGS: &str = "
 import os
+from celery.schedules import crontab
 
 INSTALLED_APPS = ['django_celery_beat']
 DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': os.environ['DATABASE']}}
 SECRET_KEY = 'test'
 TIME_ZONE = 'UTC'
+
+hour, minute = os.environ['DUE'].split(':')
+daily = crontab(hour=hour, minute=minute)
+CELERY_BROKER_URL = os.environ['BROKER']
+CELERY_BEAT_SCHEDULE = {
+    name: {'task': 'shop.' + name, 'schedule': schedule, 'options': {'queue': name}}
+    for name, schedule in [('daily', daily), ('new', daily), ('pulse', 1)]
+}
 ";
 
-/// Creates the database, in which the daily task has run before. A task without a last run counts
-/// from each start of Celery, so it would never be repeated.
+/// Creates the database, in which `daily` has run before. `new` is due at the same time, but has
+/// never run.
 const CREATE_DATABASE: &str = "
 import shop, django
 from django.core.management import call_command
@@ -48,9 +53,6 @@ from django_celery_beat.models import CrontabSchedule, PeriodicTask
 PeriodicTask.objects.create(name='daily', crontab=CrontabSchedule.objects.create(), last_run_at=timezone.now())
 ";
 
-const DATABASE_SCHEDULER: &str =
-    "beat_scheduler = 'django_celery_beat.schedulers:DatabaseScheduler'";
-
 /// Two starts of Celery must fit into this time.
 const LEAST_TIME_UNTIL_DUE: i64 = 40;
 
@@ -58,7 +60,7 @@ const LEAST_TIME_UNTIL_DUE: i64 = 40;
 struct Fleet {
     hosts: [JobDir; 2],
     server: Server,
-    /// When the daily task is due.
+    /// When the daily tasks are due.
     due: Timestamp,
 }
 
@@ -69,13 +71,11 @@ struct Service<'a> {
 }
 
 impl Fleet {
-    fn new(celery_settings: &[&str]) -> Self {
+    fn new(celery_settings: &str) -> Self {
         let hosts = [JobDir::new(), JobDir::new()];
-        let settings = celery_settings.iter().map(|setting| format!("app.conf.{setting}"));
-        let shop = [SHOP.to_owned()].into_iter().chain(settings).collect::<Vec<_>>().join("\n");
         for host in &hosts {
-            host.script("shop.py", &shop);
-            host.script("settings.py", DJANGO_SETTINGS);
+            host.script("shop.py", SHOP);
+            host.script("settings.py", &[DJANGO_SETTINGS, celery_settings].concat());
         }
         let mut fleet = Self { hosts, server: Server::start_on_port(&[]), due: Timestamp::now() };
         fleet.hosts[0].script("create.py", CREATE_DATABASE);
@@ -144,9 +144,15 @@ impl<'a> Service<'a> {
     }
 }
 
-/// How often the daily task is sent. It becomes due after one deployment. Then its sender is killed,
-/// and a second deployment follows.
-fn times_sent(celery_settings: &[&str]) -> u64 {
+#[derive(Debug, PartialEq, Eq)]
+struct TimesSent {
+    daily: u64,
+    new: u64,
+}
+
+/// The daily tasks become due after one deployment. Then their sender is killed, and a second
+/// deployment follows.
+fn times_sent(celery_settings: &str) -> TimesSent {
     let fleet = Fleet::new(celery_settings);
     let leader = fleet.start(&fleet.hosts[0]);
     fleet.await_pulses();
@@ -155,27 +161,32 @@ fn times_sent(celery_settings: &[&str]) -> u64 {
     wait_until("the task is sent", SLOWLY + Duration::from_secs(30), || fleet.sent("daily") > 0);
     fleet.await_pulses();
     let _services = fleet.deploy(fleet.replace_leader(leader.kill(), standby));
-    fleet.sent("daily")
+    TimesSent { daily: fleet.sent("daily"), new: fleet.sent("new") }
 }
 
-fn advised_setting() -> String {
-    inline_code("docs/guide/daemons.md", "Run it under a supervisor", "beat_sync_every")
+fn advised_settings() -> String {
+    code_below("docs/guide/daemons.md", "Celery beat").remove(0)
+}
+
+fn advised_settings_without(name: &str) -> String {
+    advised_settings().split_inclusive('\n').filter(|line| !line.starts_with(name)).collect()
 }
 
 #[test]
 #[ignore = "make test-real"]
 fn a_due_task_is_sent_once_across_two_deployments_and_a_killed_leader() {
-    assert_eq!(times_sent(&[DATABASE_SCHEDULER, &advised_setting()]), 1);
+    assert_eq!(times_sent(&advised_settings()), TimesSent { daily: 1, new: 1 });
 }
 
 #[test]
 #[ignore = "make test-real"]
 fn with_a_schedule_file_on_each_host_the_task_is_repeated() {
-    assert!(times_sent(&[&advised_setting()]) > 1);
+    assert!(times_sent(&advised_settings_without("CELERY_BEAT_SCHEDULER")).daily > 1);
 }
 
 #[test]
 #[ignore = "make test-real"]
-fn without_the_advised_setting_the_task_is_repeated() {
-    assert!(times_sent(&[DATABASE_SCHEDULER]) > 1);
+fn with_the_lowercase_setting_that_django_ignores_the_task_is_repeated() {
+    let settings = advised_settings_without("CELERY_BEAT_SYNC_EVERY") + "beat_sync_every = 1\n";
+    assert!(times_sent(&settings).daily > 1);
 }
