@@ -8,7 +8,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, stalls, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 18] = [
+const RELEASES: [&str; 19] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
@@ -29,6 +29,7 @@ const RELEASES: [&str; 18] = [
     include_str!("../fixtures/stored-b64d945e"),
     include_str!("../fixtures/stored-fdc876e2"),
     include_str!("../fixtures/stored-4ea939d7"),
+    include_str!("../fixtures/stored-02057b91"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
