@@ -4,18 +4,16 @@ use super::faults;
 use super::options::HeldLock;
 use super::retry::retry_on_temporary_fault;
 use super::round::{is_decided, majority_decision, vote};
-use crate::client::{Answers, Fault, Interrupt, Interrupted, Nodes};
+use crate::client::{Fault, Interrupt, Interrupted, Nodes};
 use crate::clock::BootTime;
 use crate::key::Key;
+use crate::lease::max_wait_for_lagging_nodes;
 use crate::protocol::{LockMode, RepairLockRequest, SwapToken};
 use crate::stored::Token;
 use std::time::Duration;
 
 /// How long to retry moving one lock while Redis is unavailable.
 const SWAP_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Once a majority has moved every lock, the other nodes get this fraction of the TTL to catch up.
-const TTL_SHARE_FOR_LAGGING_NODE: u32 = 10;
 
 pub(super) struct TokenChange {
     pub(super) common: Token,
@@ -47,7 +45,7 @@ impl TokenChange {
             let moved = self.move_on_majority(nodes, key, held, wait_for_all_until, interrupt);
             lagging.push(moved.map_err(|fault| (at, fault))?);
         }
-        let until = BootTime::now() + self.ttl / TTL_SHARE_FOR_LAGGING_NODE;
+        let until = BootTime::now() + max_wait_for_lagging_nodes(self.ttl);
         for index in 0..nodes.count() {
             let missed = locks.iter().zip(&lagging).filter(|(_, nodes)| nodes.contains(&index));
             self.catch_up(nodes, index, missed.map(|(lock, _)| lock), until, interrupt)
@@ -77,12 +75,15 @@ impl TokenChange {
     ) -> Result<Vec<usize>, Fault> {
         let until = BootTime::now() + SWAP_RETRY_TIMEOUT;
         let swap = self.swap(key, held);
-        let enough =
-            |answers: &Answers<bool>| BootTime::now() >= wait_for_all_until && is_decided(answers);
         let lagging = retry_on_temporary_fault(until, interrupt, |interrupt| {
             nodes.without_silent_minority(|nodes| {
-                let answers =
-                    nodes.ask_all_nodes_until(&swap, BootTime::NEVER, interrupt, enough)?;
+                let answers = nodes.ask_all_nodes_until(
+                    &swap,
+                    BootTime::NEVER,
+                    wait_for_all_until,
+                    interrupt,
+                    is_decided,
+                )?;
                 let lags = |index: &usize| answers[*index].as_ref().and_then(vote) != Some(true);
                 let lagging = (0..answers.len()).filter(lags).collect();
                 Ok(majority_decision(answers)?.then_some(lagging))
@@ -104,8 +105,8 @@ impl TokenChange {
     ) -> Result<(), Interrupted> {
         for (key, held) in locks.take_while(|_| BootTime::now() < until) {
             let swap = self.swap(key, held);
-            let mut moved = nodes.ask_one_node(index, &swap, until, interrupt)?;
-            if moved == Ok(false) {
+            let mut moved = swap_on_node(nodes, index, &swap, until, interrupt)?;
+            if moved == Some(false) {
                 let repair = RepairLockRequest {
                     key,
                     mode: &LockMode::Exclusive,
@@ -117,12 +118,26 @@ impl TokenChange {
                 };
                 // The node has just answered, so the swap follows on the same connection.
                 let _ = nodes.start_round_on_nodes(repair, until, |other| other == index);
-                moved = nodes.ask_one_node(index, &swap, until, interrupt)?;
+                moved = swap_on_node(nodes, index, &swap, until, interrupt)?;
             }
-            if moved.is_err() {
+            if moved.is_none() {
                 break;
             }
         }
         Ok(())
     }
+}
+
+/// Returns whether the node at `index` had the lock, or `None` if it fails or has not answered by
+/// `until`. The request's own deadline would not end a connection attempt that began earlier.
+fn swap_on_node(
+    nodes: &mut Nodes,
+    index: usize,
+    swap: &SwapToken<'_>,
+    until: BootTime,
+    interrupt: &mut dyn Interrupt,
+) -> Result<Option<bool>, Interrupted> {
+    let mut round = nodes.start_round_on_nodes(swap, until, |other| other == index);
+    nodes.wait_for_answers(&mut round, until, interrupt, |_| false)?;
+    Ok(round.answers.replies().next().copied())
 }

@@ -2,14 +2,14 @@
 //! minority can fail afterwards.
 
 mod servers;
+mod short_leases;
+mod signals;
+mod slots;
 mod waits;
-
-use std::time::Duration;
 
 use nix::sys::signal::Signal::SIGKILL;
 
 use crate::support::jobs::{Gate, SLEEPS};
-use crate::support::links::Link;
 use crate::support::wait::{SOON, watch_until};
 use crate::support::{Server, in_parallel, stalls, wait_until};
 use servers::Access::{Plain, TlsAndPassword};
@@ -19,6 +19,9 @@ use servers::{Regions, call_directly, token_of, tokens};
 const ALL_NEAR: [u64; 3] = [1, 1, 1];
 
 const ACQUIRE: &str = "acquire -n --ttl 1h job";
+
+/// With these options, a server that hangs or drops packets costs the whole wait.
+const PATIENT: &str = "--connect-timeout 10s --command-timeout 5s";
 
 #[track_caller]
 fn assert_pipeline_finishes(regions: &Regions, token: &str) {
@@ -127,9 +130,7 @@ fn acquire_asks_again_where_the_last_release_arrives_late() {
 #[test]
 fn a_silent_server_of_five_does_not_keep_acquire_from_asking_another_again() {
     Regions::run(Plain, &[1; 5], |mut regions| {
-        let near = Link::RoundTrip(Duration::from_millis(1));
-        regions.links.set(&[near, near, near, near, Link::DropsPackets]);
-        regions.servers.truncate(4);
+        let _silent = regions.cut_off_last_server();
         let fourth = &regions.servers[3];
         let old = occupy(fourth);
         let mut acquire = await_repair(&regions, fourth, || regions.spawn(ACQUIRE));

@@ -12,7 +12,7 @@ use crate::support::{Outcome, Run, Running, Server, skip, stalls};
 const DELIVERY_TIME: Duration = Duration::from_secs(3);
 
 /// The most distant login leaves this much of its timeout, so shorter stalls explain no miss.
-const SPARE_TIME: Duration = Duration::from_millis(400);
+pub(super) const SPARE_TIME: Duration = Duration::from_millis(400);
 
 #[derive(Clone, Copy)]
 pub(super) enum Access {
@@ -64,15 +64,28 @@ impl Regions {
         self.links.set(&links.collect::<Vec<_>>());
     }
 
-    /// A call that uses the links. Its arguments are the words of `line`, and then `more`.
-    pub(super) fn spawn_with(&self, line: &str, more: &[&str]) -> Running {
-        let args = line.split_whitespace().chain(more.iter().copied());
-        let mut run = Run::without_url(args).env("REDLOCK_RUN_URL", self.urls.join(" "));
+    /// Makes the last link drop all packets, and all others fast. Forgets the last server.
+    pub(super) fn cut_off_last_server(&mut self) -> Server {
+        let last = self.servers.pop().expect("a server");
+        let mut links = vec![Link::RoundTrip(Duration::from_millis(1)); self.servers.len()];
+        links.push(Link::DropsPackets);
+        self.links.set(&links);
+        last
+    }
+
+    /// Starts `run`, whose calls use the links.
+    pub(super) fn start_run(&self, run: Run) -> Running {
+        let mut run = run.env("REDLOCK_RUN_URL", self.urls.join(" "));
         if let Some(certificates) = &self.certificates {
             run = run.env("REDLOCK_RUN_CACERT", certificates.file("ca.crt"));
         }
         self.last_call_at.set(Instant::now());
         run.spawn()
+    }
+
+    /// A call that uses the links. Its arguments are the words of `line`, and then `more`.
+    pub(super) fn spawn_with(&self, line: &str, more: &[&str]) -> Running {
+        self.start_run(Run::without_url(line.split_whitespace().chain(more.iter().copied())))
     }
 
     pub(super) fn spawn(&self, line: &str) -> Running {
@@ -100,6 +113,28 @@ impl Regions {
     #[track_caller]
     pub(super) fn expect_no_lock(&self) -> Option<()> {
         self.expect("no lock", |server| tokens(server).is_empty())
+    }
+
+    /// Returns `outcome` if the last call has reached its `goal`. Otherwise the test fails, or is
+    /// reported as skipped if the machine has stalled for longer than the call could `spare`.
+    #[track_caller]
+    pub(super) fn expect_goal(
+        &self,
+        outcome: Outcome,
+        goal: &str,
+        spare: Duration,
+        is_reached: impl FnOnce(&Outcome) -> bool,
+    ) -> Option<Outcome> {
+        if is_reached(&outcome) {
+            return Some(outcome);
+        }
+        stalls::await_probes();
+        // No call of these tests has a deadline further away, so later stalls explain nothing.
+        let stalled = stalls::most_within(DELIVERY_TIME, self.last_call_at.get());
+        outcome.check(stalled > spare, goal);
+        let _ = outcome.any_output();
+        skip(stalls::TOO_SLOW);
+        None
     }
 
     /// Asserts that the last call leaves `what` on every server. If stalls can have made that call

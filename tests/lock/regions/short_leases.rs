@@ -1,0 +1,145 @@
+//! `acquire` with a lease that is shorter than the timeouts: it gets the lock if the majority is fast
+//! enough, and succeeds only while it has the lock.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
+
+use super::servers::Access::Plain;
+use super::servers::{Regions, SPARE_TIME, call_directly, token_of};
+use super::slots::{expect_warning_of_slots, record_three_slots};
+use super::{ALL_NEAR, PATIENT, await_repair};
+use crate::support::wait::SOON;
+use crate::support::{Outcome, Run, Server, stalls, wait_until};
+
+/// Asserts that `acquire` has succeeded, and that `servers` still have its `keys`.
+#[track_caller]
+fn expect_held(
+    regions: &Regions,
+    acquired: Outcome,
+    servers: &[Server],
+    keys: &[&str],
+    spare: Duration,
+) -> Option<Outcome> {
+    regions.expect_goal(acquired, "a token that holds the locks", spare, |acquired| {
+        let token = acquired.stdout_text();
+        let has = |server: &Server, key: &str| {
+            server.redis.get(key).is_some_and(|value| value.contains(token.trim()))
+        };
+        acquired.code() == Some(0)
+            && servers.iter().all(|server| keys.iter().all(|key| has(server, key)))
+    })
+}
+
+#[test]
+fn keep_alive_begins_in_time_while_a_server_drops_packets() {
+    Regions::run(Plain, &ALL_NEAR, |mut regions| {
+        record_three_slots(&regions);
+        let _silent = regions.cut_off_last_server();
+        let line = format!("acquire {PATIENT} --keep-alive -n -t 1h job");
+        let run = Run::without_url(line.split(' ')).env("REDLOCK_RUN_TTL", "5s");
+        let mut acquire = regions.start_run(run);
+        let acquired =
+            expect_held(&regions, acquire.finish(), &regions.servers, &["job"], 5 * SPARE_TIME)?;
+        let token = token_of(expect_warning_of_slots(&regions, acquired)?);
+        let time_left = || regions.servers[0].redis.query::<i64>(&["PTTL", "job"]);
+        let mut before = time_left();
+        wait_until("the lock is renewed", SOON, || {
+            let now = time_left();
+            now > std::mem::replace(&mut before, now)
+        });
+        call_directly(&regions.servers, &format!("release --token {token} job")).expect_status(0);
+        Some(())
+    });
+}
+
+#[test]
+fn the_lookup_for_a_hint_does_not_outlast_a_lease_of_half_a_second() {
+    Regions::run(Plain, &ALL_NEAR, |regions| {
+        regions.servers[2].pause();
+        let acquired = regions.call("acquire -n -t 500ms job");
+        token_of(expect_held(&regions, acquired, &regions.servers[..2], &["job"], SPARE_TIME / 2)?);
+        Some(())
+    });
+}
+
+#[track_caller]
+fn expect_two_locks_on_the_majority(regions: &Regions) -> Option<()> {
+    let acquired = regions.call(&format!("acquire {PATIENT} -n -t 4s a b"));
+    token_of(expect_held(regions, acquired, &regions.servers[..2], &["a", "b"], 3 * SPARE_TIME)?);
+    Some(())
+}
+
+#[test]
+fn several_locks_do_not_expire_while_a_server_drops_packets() {
+    Regions::run(Plain, &ALL_NEAR, |mut regions| {
+        let _silent = regions.cut_off_last_server();
+        expect_two_locks_on_the_majority(&regions)
+    });
+}
+
+/// The server answers the first request, which only reads, so it does not count as silent yet.
+#[test]
+fn several_locks_do_not_expire_while_a_server_holds_back_writes() {
+    Regions::run(Plain, &ALL_NEAR, |regions| {
+        regions.servers[2].redis.send(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+        expect_two_locks_on_the_majority(&regions)
+    });
+}
+
+/// The near server's "no" is the only reply that arrives within the wait.
+#[test]
+fn a_server_that_never_had_the_lock_does_not_make_acquire_give_it_up() {
+    Regions::run(Plain, &[1, 170, 170], |regions| {
+        regions.servers[0].redis.send(&["SET", "job", "other"]);
+        let acquired = regions.call("acquire --wait 3s -t 2s job");
+        token_of(expect_held(&regions, acquired, &regions.servers[1..], &["job"], SPARE_TIME)?);
+        assert_eq!(regions.servers[0].redis.get("job").as_deref(), Some("other"));
+        Some(())
+    });
+}
+
+/// A grant counts for 1.5 s of this lease, which is enough for the attempt and one repair.
+#[test]
+fn a_lease_of_less_than_three_round_trips_is_enough() {
+    Regions::run(Plain, &[600; 3], |regions| {
+        let acquired = regions.call(&format!("acquire {PATIENT} -n -t 2100ms job"));
+        token_of(expect_held(&regions, acquired, &regions.servers, &["job"], SPARE_TIME / 2)?);
+        Some(())
+    });
+}
+
+#[test]
+fn an_acquire_that_is_suspended_in_its_wait_until_the_lock_expires_prints_no_dead_token() {
+    Regions::run(Plain, &ALL_NEAR, |regions| {
+        regions.servers[2].pause();
+        let near = &regions.servers[1];
+        let line = format!("acquire {PATIENT} -n -t 4s job");
+        let resumed = stalls::until_conclusive(|| {
+            near.redis.send(&["DEL", "job:fence"]);
+            let mut acquire = await_repair(&regions, near, || regions.spawn(&line));
+            // The wait begins a few milliseconds after the repair, and lasts 400 ms.
+            std::thread::sleep(Duration::from_millis(100));
+            acquire.signal(SIGSTOP);
+            wait_until("the lock has expired", SOON, || {
+                regions.servers[..2].iter().all(|server| !server.redis.exists("job"))
+            });
+            let was_waiting = acquire.stdout_so_far().is_empty();
+            acquire.signal(SIGCONT);
+            was_waiting.then(|| acquire.finish())
+        })?;
+        // It may also find the lock gone, and take it again.
+        if resumed.code() == Some(0) {
+            token_of(expect_held(
+                &regions,
+                resumed,
+                &regions.servers[..2],
+                &["job"],
+                3 * SPARE_TIME,
+            )?);
+        } else {
+            resumed.stderr_contains("too slowly for a lease of 4s").stdout("").expect_status(69);
+        }
+        Some(())
+    });
+}

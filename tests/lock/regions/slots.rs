@@ -1,0 +1,89 @@
+//! Locks with several slots, beside a hung or distant server.
+
+use std::time::Instant;
+
+use super::servers::Access::{Plain, TlsAndPassword};
+use super::servers::{Regions, SPARE_TIME, call_directly, token_of};
+use super::waits::PROMPTLY;
+use super::{ACQUIRE, ALL_NEAR, PATIENT};
+use crate::support::wait::{SOON, watch_until};
+use crate::support::{Outcome, Running, Server, in_parallel, stalls, wait_until};
+
+/// The keys of the slots of `job`.
+const SLOTS: [&str; 4] = ["job", "job:slot:2", "job:slot:3", "job:slot:4"];
+
+fn slots_with(server: &Server, is_wanted: impl Fn(&str) -> bool) -> Vec<&'static str> {
+    let has = |key: &&str| server.redis.get(key).is_some_and(|value| is_wanted(&value));
+    SLOTS.into_iter().filter(has).collect()
+}
+
+/// Each waiter waits 2 s for the hung server, but must first let the next one take a slot.
+#[test]
+fn the_waiters_of_a_pool_wait_for_a_hung_server_at_the_same_time() {
+    Regions::run(Plain, &ALL_NEAR, |regions| {
+        let (healthy, all) = (&regions.servers[..2], "job:slot:1 job:slot:2 job:slot:3 job:slot:4");
+        let old = token_of(call_directly(healthy, &format!("acquire -n -t 1h {all}")));
+        regions.servers[2].pause();
+        let line = format!("acquire {PATIENT} -w 60s -t 1h --slots 4 job");
+        let waiters: [Running; 4] = std::array::from_fn(|_| regions.spawn(&line));
+        wait_until("all are waiting", SOON, || {
+            healthy.iter().map(Server::waiters).sum::<u64>() == waiters.len() as u64
+        });
+        call_directly(healthy, &format!("release --token {old} {all}")).expect_status(0);
+        let released = Instant::now();
+        watch_until("all slots are taken", || {
+            slots_with(&healthy[0], |value| !value.contains(&old)) == SLOTS
+        });
+        stalls::assert_within("taking the slots", released, 3 * PROMPTLY);
+        for mut waiter in waiters {
+            let token = token_of(waiter.finish());
+            assert_eq!(slots_with(&healthy[0], |value| value.contains(&token)).len(), 1);
+        }
+        Some(())
+    });
+}
+
+#[test]
+fn acquire_keeps_its_slot_if_the_wait_for_a_hung_server_outlasts_its_wait_limit() {
+    Regions::run(Plain, &[1, 150, 1], |regions| {
+        token_of(call_directly(&regions.servers, "acquire -n -t 1h job:slot:1"));
+        regions.servers[2].pause();
+        let acquired = regions.call(&format!("acquire {PATIENT} -w 2s -t 1h --slots 2 job"));
+        let has_slot = |outcome: &Outcome| outcome.code() == Some(0);
+        let acquired = regions.expect_goal(acquired, "a slot", 2 * SPARE_TIME, has_slot)?;
+        let token = token_of(acquired.stderr_contains("acquired slot 2"));
+        for server in &regions.servers[..2] {
+            assert_eq!(slots_with(server, |value| value.contains(&token)), ["job:slot:2"]);
+        }
+        Some(())
+    });
+}
+
+pub(super) fn record_three_slots(regions: &Regions) {
+    call_directly(&regions.servers, "--slots 3 -k job true").expect_status(0);
+}
+
+#[track_caller]
+pub(super) fn expect_warning_of_slots(regions: &Regions, outcome: Outcome) -> Option<Outcome> {
+    let warns = |outcome: &Outcome| outcome.stderr_text().contains("lock 'job' has 3 slots, but");
+    regions.expect_goal(outcome, "a warning about the other slots", SPARE_TIME, warns)
+}
+
+/// The distant server can miss the deadline of the lookup, but the majority's answers are enough.
+#[test]
+fn acquire_and_stop_warn_of_the_other_slots_beside_a_distant_server() {
+    in_parallel(2, |index| {
+        Regions::run([Plain, TlsAndPassword][index as usize], &[1, 30, 300], |regions| {
+            record_three_slots(&regions);
+            let stopped = expect_warning_of_slots(&regions, regions.call("stop job"))?;
+            stopped.any_output().expect_status(1);
+            // The wait of so short a lease ends while the distant server is still connecting.
+            for line in ["acquire -n -t 3s job", ACQUIRE] {
+                let token = token_of(expect_warning_of_slots(&regions, regions.call(line))?);
+                let release = format!("release --token {token} job");
+                let _ = call_directly(&regions.servers, &release).any_output();
+            }
+            Some(())
+        });
+    });
+}
