@@ -4,11 +4,13 @@ use std::fs;
 use std::time::Duration;
 
 use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGTERM};
+use nix::sys::signal::killpg;
+use nix::unistd::Pid;
 
 use super::recipes::{WORKS, let_finish, starts, wait_for_a_waiter, working};
 use super::{Reader, blocks, code_below, page, section};
 use crate::support::wait::{SOON, watch_until};
-use crate::support::{Mode, Proxy, stalls, wait_until};
+use crate::support::{Mode, Proxy, stalls, tools, wait_until};
 
 /// The lock of a job that has run on every reader's server.
 pub(super) const JOB: &str = "prod-cron-web";
@@ -152,6 +154,38 @@ fn cancel_during_release(signal: Signal) -> Option<()> {
 fn a_deployment_that_is_cancelled_during_its_release_frees_all_locks_and_fails() {
     for signal in [SIGTERM, SIGINT, SIGHUP] {
         stalls::until_conclusive(|| cancel_during_release(signal));
+    }
+}
+
+/// The step outlives tee(1), so the shell reports the step's death to a closed pipe.
+fn cancel_behind_tee(shell: &str, signal: Signal) {
+    let reader = Reader::new();
+    fs::remove_file(reader.dir.path().join("bin/tee")).expect("the stub");
+    let number = signal as i32;
+    let dies_late = format!("trap '{WORKS}; trap - {number}; kill -{number} $$' {number}");
+    reader.put("deploy.sh", &format!("exec 2>/dev/null; {dies_late}; {WORKS}"));
+    let recipe = keep_jobs_out().replace("#!/bin/sh", &format!("#!/usr/bin/env {shell}"));
+    let pipeline = reader.shell(&format!("{} 2>&1 | tee log", recipe.trim_end()));
+    let mut pipeline = pipeline.in_own_process_group().spawn();
+    wait_until("the deployment has started", SOON, || starts(&reader) == 1);
+    let (redis, tee) = (&reader.server.redis, reader.dir.one("tee"));
+    assert!(redis.exists(JOB) && redis.exists("deploy"));
+    killpg(Pid::from_raw(pipeline.pid()), signal).expect("a process group");
+    wait_until("the signal has had its effect", SOON, || tee.is_dead() && starts(&reader) > 1);
+    reader.dir.script("ends", "");
+    pipeline.finish().any_output().expect_signal(signal);
+    wait_until("the pipeline has ended", SOON, || reader.dir.processes().is_empty());
+    for key in [JOB, "deploy"] {
+        assert!(!redis.exists(key), "{key} is still held: {shell}, {signal}");
+    }
+}
+
+#[test]
+fn a_deployment_that_is_cancelled_together_with_its_tee_frees_all_locks() {
+    for shell in ["dash", "bash"].into_iter().filter(|shell| tools::find(shell).is_some()) {
+        for signal in [SIGHUP, SIGTERM] {
+            cancel_behind_tee(shell, signal);
+        }
     }
 }
 
