@@ -17,7 +17,7 @@ use crate::support::server::free_port;
 use crate::support::wait::{SOON, stays};
 use crate::support::{JobDir, Outcome, Run, Running, tools, wait_until};
 
-const PAGE: &str = "docs/redis/restart-and-move.md";
+pub(super) const PAGE: &str = "docs/redis/restart-and-move.md";
 const HOSTS: [&str; 2] = ["web1", "web2"];
 
 /// The servers have the same port, as they must if only a DNS record changes.
@@ -29,7 +29,7 @@ const DAEMON_TTL: Duration = Duration::from_secs(12);
 
 /// Logs its start in `NAME.starts`, and runs until the file `NAME.ends` exists. It finds an overlap
 /// without Redis.
-const JOB: &str = r#"#!/bin/sh
+pub(super) const JOB: &str = r#"#!/bin/sh
 exec 9>"$1.flock"
 flock -n 9 || echo "$1" >>overlaps
 echo "$REDLOCK_RUN_FENCING_TOKEN" >>"$1.starts"
