@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 
 use super::servers::Access::Plain;
-use super::servers::{Regions, SPARE_TIME, call_directly, token_of};
+use super::servers::{Regions, SPARE_TIME, call_directly, token_of, tokens};
 use super::slots::{expect_warning_of_slots, record_three_slots};
 use super::{ALL_NEAR, PATIENT, await_repair};
 use crate::support::wait::SOON;
@@ -32,7 +32,7 @@ fn expect_held(
 }
 
 #[test]
-fn keep_alive_begins_in_time_while_a_server_drops_packets() {
+fn keep_alive_keeps_its_lock_while_a_server_drops_packets() {
     Regions::run(Plain, &ALL_NEAR, |mut regions| {
         record_three_slots(&regions);
         let _silent = regions.cut_off_last_server();
@@ -42,12 +42,13 @@ fn keep_alive_begins_in_time_while_a_server_drops_packets() {
         let acquired =
             expect_held(&regions, acquire.finish(), &regions.servers, &["job"], 5 * SPARE_TIME)?;
         let token = token_of(expect_warning_of_slots(&regions, acquired)?);
-        let time_left = || regions.servers[0].redis.query::<i64>(&["PTTL", "job"]);
-        let mut before = time_left();
-        wait_until("the lock is renewed", SOON, || {
-            let now = time_left();
-            now > std::mem::replace(&mut before, now)
+        // A renewer that waits for the silent server manages only its first renewal.
+        let near = &regions.servers[0].redis;
+        let renewals = near.calls("pexpire");
+        wait_until("the lock is renewed twice, or is gone", SOON, || {
+            near.calls("pexpire") >= renewals + 2 || !near.exists("job")
         });
+        assert!(near.exists("job"), "the lock has expired");
         call_directly(&regions.servers, &format!("release --token {token} job")).expect_status(0);
         Some(())
     });
@@ -95,6 +96,33 @@ fn a_server_that_never_had_the_lock_does_not_make_acquire_give_it_up() {
         let acquired = regions.call("acquire --wait 3s -t 2s job");
         token_of(expect_held(&regions, acquired, &regions.servers[1..], &["job"], SPARE_TIME)?);
         assert_eq!(regions.servers[0].redis.get("job").as_deref(), Some("other"));
+        Some(())
+    });
+}
+
+/// The other servers cannot show a loss: one has the lock, and one never had it.
+#[test]
+fn a_server_that_dies_after_it_confirmed_the_lock_does_not_make_acquire_give_it_up() {
+    Regions::run(Plain, &[1, 200, 1], |mut regions| {
+        regions.servers[2].redis.send(&["SET", "job", "other"]);
+        let line = format!("acquire {PATIENT} -n -t 20s job");
+        let mut acquire = await_repair(&regions, &regions.servers[1], || regions.spawn(&line));
+        // After this, the server has also sent its reply to the repair.
+        regions.servers[1].redis.send(&["PING"]);
+        regions.servers[1].kill();
+        let token = token_of(acquire.finish());
+        assert_eq!(tokens(&regions.servers[0]), [token]);
+        Some(())
+    });
+}
+
+#[test]
+fn one_server_has_most_of_a_short_lease_to_answer_the_lookup_for_a_hint() {
+    Regions::run(Plain, &[300], |regions| {
+        record_three_slots(&regions);
+        let acquired = regions.call("acquire -n -t 1500ms job");
+        let warns = |outcome: &Outcome| outcome.stderr_text().contains("has 3 slots");
+        token_of(regions.expect_goal(acquired, "a warning", SPARE_TIME / 4, warns)?);
         Some(())
     });
 }
