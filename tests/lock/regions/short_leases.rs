@@ -9,12 +9,12 @@ use super::servers::Access::Plain;
 use super::servers::{Regions, SPARE_TIME, call_directly, token_of, tokens};
 use super::slots::{expect_warning_of_slots, record_three_slots};
 use super::{ALL_NEAR, PATIENT, await_repair};
-use crate::support::wait::SOON;
+use crate::support::wait::{SOON, stays};
 use crate::support::{Outcome, Run, Server, stalls, wait_until};
 
 /// Asserts that `acquire` has succeeded, and that `servers` still have its `keys`.
 #[track_caller]
-fn expect_held(
+pub(super) fn expect_held(
     regions: &Regions,
     acquired: Outcome,
     servers: &[Server],
@@ -50,6 +50,27 @@ fn keep_alive_keeps_its_lock_while_a_server_drops_packets() {
         });
         assert!(near.exists("job"), "the lock has expired");
         call_directly(&regions.servers, &format!("release --token {token} job")).expect_status(0);
+        Some(())
+    });
+}
+
+/// The repair is still waiting for the handshake when `acquire` exits. The kernel repeats the SYN
+/// after a second, which is before the first renewal.
+#[test]
+fn keep_alive_does_not_restore_a_released_lock_on_a_server_that_comes_back() {
+    Regions::run(Plain, &ALL_NEAR, |mut regions| {
+        let third = regions.cut_off_last_server();
+        let line = format!("acquire {PATIENT} --keep-alive --slots 2 -n -t 6s job");
+        // Dropping this would kill the background process.
+        let mut acquire = regions.spawn(&line);
+        let acquired = acquire.finish();
+        let has_succeeded = |outcome: &Outcome| outcome.code() == Some(0);
+        let token = token_of(regions.expect_goal(acquired, "a slot", SPARE_TIME, has_succeeded)?);
+        call_directly(&regions.servers, &format!("release --token {token} job")).expect_status(0);
+        regions.set_round_trips(&ALL_NEAR);
+        stays("the third server has no lock", Duration::from_millis(1500), || {
+            !third.redis.exists("job") && !third.redis.exists("job:slot:2")
+        });
         Some(())
     });
 }
@@ -118,9 +139,9 @@ fn a_server_that_dies_after_it_confirmed_the_lock_does_not_make_acquire_give_it_
 
 #[test]
 fn one_server_has_most_of_a_short_lease_to_answer_the_lookup_for_a_hint() {
-    Regions::run(Plain, &[300], |regions| {
+    Regions::run(Plain, &[150], |regions| {
         record_three_slots(&regions);
-        let acquired = regions.call("acquire -n -t 1500ms job");
+        let acquired = regions.call("acquire -n -t 900ms job");
         let warns = |outcome: &Outcome| outcome.stderr_text().contains("has 3 slots");
         token_of(regions.expect_goal(acquired, "a warning", SPARE_TIME / 4, warns)?);
         Some(())

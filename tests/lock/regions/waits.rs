@@ -5,7 +5,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 
 use super::servers::Access::Plain;
-use super::servers::{Regions, call_directly, token_of, tokens};
+use super::servers::{Regions, SPARE_TIME, call_directly, token_of, tokens};
+use super::short_leases::expect_held;
 use super::{ACQUIRE, ALL_NEAR, PATIENT, await_repair, occupy, vacate};
 use crate::support::{Run, Running, skip, stalls};
 
@@ -75,6 +76,21 @@ fn an_acquire_whose_lock_is_forced_away_during_the_wait_prints_no_token() {
         step(&removed).stderr_contains("token").expect_status(79);
         step(&rival).stdout("ran\n").expect_status(0);
         regions.expect_everywhere(&rival)
+    });
+}
+
+/// The distant server confirms the lock after the majority has lost it.
+#[test]
+fn acquire_checks_its_majority_even_if_the_last_server_confirms_the_lock() {
+    Regions::run(Plain, &[100, 100, 200], |regions| {
+        let majority = &regions.servers[..2];
+        let line = format!("acquire {PATIENT} -w 20s -t 1h job");
+        let mut acquire = await_repair(&regions, &majority[1], || regions.spawn(&line));
+        for server in majority {
+            server.redis.send(&["DEL", "job"]);
+        }
+        token_of(expect_held(&regions, acquire.finish(), majority, &["job"], SPARE_TIME / 2)?);
+        Some(())
     });
 }
 
