@@ -11,6 +11,9 @@ use crate::support::{Outcome, Run, Running, Server, skip, stalls};
 /// A packet that a process has sent before its exit arrives within this time.
 const DELIVERY_TIME: Duration = Duration::from_secs(3);
 
+/// No call of these tests has a deadline further away, so later stalls explain nothing.
+const LONGEST_TIME_LIMIT: Duration = Duration::from_secs(3);
+
 /// The most distant login leaves this much of its timeout, so shorter stalls explain no miss.
 pub(super) const SPARE_TIME: Duration = Duration::from_millis(400);
 
@@ -129,8 +132,7 @@ impl Regions {
             return Some(outcome);
         }
         stalls::await_probes();
-        // No call of these tests has a deadline further away, so later stalls explain nothing.
-        let stalled = stalls::most_within(DELIVERY_TIME, self.last_call_at.get());
+        let stalled = stalls::most_within(LONGEST_TIME_LIMIT, self.last_call_at.get());
         outcome.check(stalled > spare, goal);
         let _ = outcome.any_output();
         skip(stalls::TOO_SLOW);
@@ -186,7 +188,11 @@ pub(super) fn token_of(acquired: Outcome) -> String {
 
 /// The tokens that hold the lock on `server`.
 pub(super) fn tokens(server: &Server) -> Vec<String> {
-    let Some(value) = server.redis.get(KEY) else { return Vec::new() };
+    tokens_at(server, KEY)
+}
+
+pub(super) fn tokens_at(server: &Server, key: &str) -> Vec<String> {
+    let Some(value) = server.redis.get(key) else { return Vec::new() };
     let value: serde_json::Value = serde_json::from_str(&value).expect("a lock");
     value["token"].as_str().expect("tokens").split(' ').map(Into::into).collect()
 }

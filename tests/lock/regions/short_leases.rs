@@ -6,7 +6,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 
 use super::servers::Access::Plain;
-use super::servers::{Regions, SPARE_TIME, call_directly, token_of, tokens};
+use super::servers::{Regions, SPARE_TIME, call_directly, token_of, tokens, tokens_at};
 use super::slots::{expect_warning_of_slots, record_three_slots};
 use super::{ALL_NEAR, PATIENT, await_repair};
 use crate::support::wait::{SOON, stays};
@@ -23,9 +23,7 @@ pub(super) fn expect_held(
 ) -> Option<Outcome> {
     regions.expect_goal(acquired, "a token that holds the locks", spare, |acquired| {
         let token = acquired.stdout_text();
-        let has = |server: &Server, key: &str| {
-            server.redis.get(key).is_some_and(|value| value.contains(token.trim()))
-        };
+        let has = |server: &Server, key: &str| tokens_at(server, key) == [token.trim()];
         acquired.code() == Some(0)
             && servers.iter().all(|server| keys.iter().all(|key| has(server, key)))
     })
