@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use nix::sys::signal::Signal::{SIGINT, SIGTERM};
+use nix::sys::signal::Signal::{SIGCONT, SIGHUP, SIGINT, SIGSTOP, SIGTERM};
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
@@ -60,6 +60,24 @@ fn term_during_the_wait_of_release_only_ends_the_wait() {
         let release = regions.spawn(&format!("release {PATIENT} --token {token} job"));
         watch_until("the lock is released", || tokens(&regions.servers[1]).is_empty());
         terminate_while_waiting(release)?.expect_status(0);
+        Some(())
+    });
+}
+
+/// Pending signals are read in numerical order, so HUP comes first.
+#[test]
+fn hup_does_not_hide_an_int_during_the_wait_of_release() {
+    Regions::run(Plain, &ALL_NEAR, |regions| {
+        let token = regions.acquire_everywhere()?;
+        regions.servers[2].pause();
+        let mut release = regions.spawn(&format!("release {PATIENT} --token {token} job"));
+        watch_until("the lock is released", || tokens(&regions.servers[1]).is_empty());
+        expect_waiting(&mut release)?;
+        for signal in [SIGSTOP, SIGHUP, SIGINT, SIGCONT] {
+            release.signal(signal);
+        }
+        skip_if_wait_was_missed(&release)?;
+        release.finish().expect_signal(SIGINT);
         Some(())
     });
 }
