@@ -2,6 +2,8 @@
 //! long run and scheduled runs.
 
 use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -9,7 +11,7 @@ use jiff::tz::TimeZone;
 use nix::sys::signal::Signal::SIGTERM;
 
 use super::inline_code;
-use super::moving::{JOB, PAGE};
+use super::moving::{JOB, PAGE, starts};
 use crate::support::jobs::{write_executable, zone_at_three};
 use crate::support::wait::SOON;
 use crate::support::{JobDir, Run, Running, Server, tools, wait_until};
@@ -86,12 +88,6 @@ impl Fleet {
         wait_until("the daemon runs", SOON, || self.dir.named("job").len() == 1);
     }
 
-    /// The fencing token of each start of `job`.
-    fn starts(&self, job: &str) -> Vec<u64> {
-        let log = fs::read_to_string(self.dir.path().join(format!("{job}.starts")));
-        log.unwrap_or_default().lines().map(|token| token.parse().expect("a number")).collect()
-    }
-
     /// Starts a crontab line on all hosts. Each tick has a key of its own, so that the test need not
     /// wait for the next one.
     fn assert_tick_runs_once(&mut self) {
@@ -101,7 +97,7 @@ impl Fleet {
         for mut run in HOSTS.map(|host| self.run(host, "--schedule '0 3 * * *'", &key).spawn()) {
             run.finish().any_output().expect_status(0);
         }
-        assert_eq!(self.starts(&key).len(), 1, "{key}");
+        assert_eq!(starts(&self.dir, &key).len(), 1, "{key}");
     }
 
     /// When each backup of this fleet started, according to the page's command.
@@ -120,25 +116,21 @@ impl Fleet {
 
     /// Follows the page's three steps, while a backup from before the edit is running.
     fn change_to(&mut self, list: &[usize]) {
-        let backups = self.starts("backup").len();
+        let backups = starts(&self.dir, "backup").len();
         let _ = fs::remove_file(self.dir.path().join("backup.ends"));
         let mut old_backup = self.start_run("web3", "", "backup");
-        wait_until("the backup has started", SOON, || self.starts("backup").len() > backups);
+        wait_until("the backup has started", SOON, || starts(&self.dir, "backup").len() > backups);
 
         for host in HOSTS {
             self.edit(host, list);
             self.assert_tick_runs_once();
         }
-        let edited = Timestamp::now();
         let mut new_backup = self.start_run("web1", "", "backup");
 
         (0..HOSTS.len()).for_each(|index| self.restart_daemon(index));
 
-        // ps(1) rounds both the boot time and the start time.
-        let is_old = |started: &Timestamp| started.as_second() <= edited.as_second() + 1;
-        let listed = self.backups_in_ps();
-        assert!(listed.len() == 2 && listed.iter().any(is_old), "{listed:?}, edited {edited}");
-        assert_eq!(self.starts("backup").len(), backups + 1, "{list:?}");
+        assert_eq!(self.backups_in_ps().len(), 2, "{list:?}");
+        assert_eq!(starts(&self.dir, "backup").len(), backups + 1, "{list:?}");
         self.dir.script("backup.ends", "");
         wait_until("ps lists no backup", SOON, || self.backups_in_ps().is_empty());
         old_backup.finish().any_output().expect_status(0);
@@ -158,11 +150,28 @@ fn a_fleet_goes_from_one_server_to_three_and_replaces_one_without_an_overlap() {
     fleet.assert_tick_runs_once();
     fleet.on("web1", "status beat").finish().any_output().expect_status(0);
     fleet.on("web1", "status --failed --overdue").finish().any_output().expect_status(0);
-    assert_eq!(fleet.starts("backup").len(), 8);
+    assert_eq!(starts(&fleet.dir, "backup").len(), 8);
     for job in ["beat", "backup"] {
-        assert!(fleet.starts(job).is_sorted_by(|earlier, later| earlier < later), "{job}");
+        assert!(starts(&fleet.dir, job).is_sorted_by(|earlier, later| earlier < later), "{job}");
     }
     assert!(!fleet.dir.has("overlaps"), "{}", fleet.dir.read("overlaps"));
+}
+
+#[test]
+fn ps_tells_a_run_from_before_the_edit_from_a_later_one() {
+    // ps(1) rounds both the boot time and the start time to a second.
+    const ROUNDING: Duration = Duration::from_secs(2);
+    let Some(fleet) = Fleet::start() else { return };
+    let _old = fleet.start_run("web1", "", "backup");
+    sleep(ROUNDING);
+    fleet.edit("web1", &[0, 1]);
+    let edited = Timestamp::now();
+    sleep(ROUNDING);
+    let _new = fleet.start_run("web1", "", "backup");
+    wait_until("ps lists both backups", SOON, || fleet.backups_in_ps().len() == 2);
+    let listed = fleet.backups_in_ps();
+    let old = listed.iter().filter(|started| **started < edited).count();
+    assert_eq!(old, 1, "{listed:?}, edited {edited}");
 }
 
 #[test]

@@ -36,6 +36,12 @@ echo "$REDLOCK_RUN_FENCING_TOKEN" >>"$1.starts"
 until [ -e "$1.ends" ]; do sleep 0.1 9>&-; done
 "#;
 
+/// The fencing token of each start of the [`JOB`] called `name`.
+pub(super) fn starts(dir: &JobDir, name: &str) -> Vec<u64> {
+    let log = fs::read_to_string(dir.path().join(format!("{name}.starts"))).unwrap_or_default();
+    log.lines().map(|token| token.parse().expect("a fencing token")).collect()
+}
+
 /// Two hosts, each with a config file and a service `beat`, and the two servers.
 struct Site {
     daemons: Vec<Running>,
@@ -91,7 +97,7 @@ impl Site {
     }
 
     fn start_daemons(&mut self) {
-        let before = self.starts("beat").len();
+        let before = starts(&self.dir, "beat").len();
         for (host, message) in HOSTS.into_iter().zip(["active", "standing by"]) {
             let mut run = self.start_daemon(host);
             run.wait_for_stderr(message);
@@ -113,15 +119,10 @@ impl Site {
         HOSTS.map(|host| self.on(host, &line).spawn())
     }
 
-    /// The fencing token of each start of `job`.
-    fn starts(&self, job: &str) -> Vec<u64> {
-        let log =
-            fs::read_to_string(self.dir.path().join(format!("{job}.starts"))).unwrap_or_default();
-        log.lines().map(|token| token.parse().expect("a fencing token")).collect()
-    }
-
     fn wait_for_starts(&self, job: &str, count: usize) {
-        wait_until(&format!("start {count} of {job}"), SOON, || self.starts(job).len() >= count);
+        wait_until(&format!("start {count} of {job}"), SOON, || {
+            starts(&self.dir, job).len() >= count
+        });
     }
 
     fn let_finish(&self, job: &str) {
@@ -198,13 +199,13 @@ impl Site {
                 run.finish().any_output().expect_status(code);
             }
         }
-        assert_eq!([self.starts("nightly").len(), self.starts("report").len()], [1, 1]);
+        assert_eq!([starts(&self.dir, "nightly").len(), starts(&self.dir, "report").len()], [1, 1]);
         assert!(self.new.redis.exists("beat") && self.new.redis.exists("report:tick"));
-        assert_eq!(self.starts("beat").len(), leaders_so_far);
+        assert_eq!(starts(&self.dir, "beat").len(), leaders_so_far);
 
         self.daemons[0].signal(SIGTERM);
         self.wait_for_starts("beat", leaders_so_far + 1);
-        assert!(self.starts("beat").is_sorted_by(|earlier, later| earlier < later));
+        assert!(starts(&self.dir, "beat").is_sorted_by(|earlier, later| earlier < later));
         let alert = "redlock-run status --failed --overdue '*' nightly report beat";
         self.on(HOSTS[1], alert).finish().expect_status(0);
         assert!(!self.dir.has("overlaps"), "{}", self.dir.read("overlaps"));
