@@ -59,6 +59,27 @@ fn acquire_keeps_its_slot_if_the_wait_for_a_hung_server_outlasts_its_wait_limit(
     });
 }
 
+/// A server that resumes reads 16 KiB of each connection in turn. The requests for two slots nearly
+/// fill that, so another repair would run after the release.
+#[test]
+fn a_released_slot_does_not_come_back_on_a_server_that_was_hung() {
+    Regions::run(Plain, &ALL_NEAR, |regions| {
+        regions.acquire_everywhere()?;
+        let hung = &regions.servers[2];
+        let clients = || hung.redis.query::<String>(&["CLIENT", "LIST"]).lines().count();
+        let deletions = hung.redis.calls("del");
+        hung.pause();
+        let token = token_of(regions.call(&format!("{ACQUIRE} {PATIENT} --slots 2")));
+        regions.call(&format!("release {PATIENT} --token {token} job")).expect_status(0);
+        hung.resume();
+        wait_until("the server has run all requests", SOON, || {
+            hung.redis.calls("del") > deletions && clients() == 1
+        });
+        assert_eq!(slots_with(hung, |_| true), ["job"]);
+        Some(())
+    });
+}
+
 pub(super) fn record_three_slots(regions: &Regions) {
     call_directly(&regions.servers, "--slots 3 -k job true").expect_status(0);
 }
