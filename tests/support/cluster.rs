@@ -11,6 +11,10 @@ pub(crate) struct Cluster {
 /// Where each master's slots begin, and where the last ones end.
 const SLOTS: [u16; 4] = [0, 5461, 10923, 16384];
 
+/// In milliseconds. With a much longer node timeout, Valkey can leave a link between two new nodes
+/// disconnected for longer than a test waits.
+const MAX_NODE_TIMEOUT_WHILE_JOINING: u32 = 15_000;
+
 impl Cluster {
     /// Starts three masters and `replicas` replicas. Replica n replicates master n.
     pub(crate) fn start(replicas: usize) -> Self {
@@ -21,7 +25,12 @@ impl Cluster {
     pub(crate) fn start_with(replicas: usize, options: &[&str]) -> Self {
         let servers: Vec<Server> = (0..3 + replicas).map(|_| start_with(options)).collect();
         let addresses: Vec<_> = servers.iter().map(address).collect();
-        Self::join(servers, &addresses)
+        let (_, timeout): (String, u32) =
+            servers[0].redis.query(&["CONFIG", "GET", "cluster-node-timeout"]);
+        set_node_timeout(&servers, timeout.min(MAX_NODE_TIMEOUT_WHILE_JOINING));
+        let cluster = Self::join(servers, &addresses);
+        set_node_timeout(&cluster.servers, timeout);
+        cluster
     }
 
     /// Joins `servers` into a cluster: three masters, then their replicas in the same order.
@@ -199,4 +208,10 @@ fn start_with(options: &[&str]) -> Server {
     let failover = ["--cluster-node-timeout", "3000", "--cluster-replica-validity-factor", "0"];
     let replicas = ["--cluster-migration-barrier", "9"];
     Server::start_in_cluster(&[&failover[..], &SYNCS_AT_ONCE, &replicas, options].concat())
+}
+
+fn set_node_timeout(servers: &[Server], millis: u32) {
+    for server in servers {
+        server.redis.send(&["CONFIG", "SET", "cluster-node-timeout", &millis.to_string()]);
+    }
 }
