@@ -48,6 +48,8 @@ pub(crate) mod sentinels;
 pub(crate) mod server;
 mod signals;
 mod skipped;
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) mod snapshot;
 pub(crate) mod stalls;
 pub(crate) mod tools;
 pub(crate) mod wait;
