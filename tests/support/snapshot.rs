@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::client::Connection;
 use super::server::Server;
 
 /// An expiry counts as unchanged if it has moved by less than this many milliseconds. Scripts add
@@ -107,6 +108,7 @@ impl Expiry {
 /// Omits a key that expires while it is read.
 fn read_keys(server: &Server) -> impl Iterator<Item = (String, Entry)> {
     let mut connection = server.redis.connect().expect("a connection");
+    let_server_catch_up(&mut connection);
     let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(&mut connection).expect("the keys");
     keys.into_iter().filter_map(move |key| {
         let sent = now();
@@ -119,6 +121,15 @@ fn read_keys(server: &Server) -> impl Iterator<Item = (String, Entry)> {
         };
         Some((key, Entry { value: value?, expiry }))
     })
+}
+
+/// A run exits once a majority has answered, so a slow server may not have read its last requests.
+/// Redis reads 16 KiB of each connection in turn, so each round trip lets it read that much more.
+fn let_server_catch_up(connection: &mut Connection) {
+    const ROUND_TRIPS: usize = 6;
+    for _ in 0..ROUND_TRIPS {
+        redis::cmd("PING").exec(connection).expect("a reply");
+    }
 }
 
 fn now() -> i64 {
