@@ -3,6 +3,7 @@
 
 mod crontabs;
 pub(crate) mod deployments;
+mod long_locks;
 mod members;
 mod messages;
 mod mishaps;

@@ -1,6 +1,8 @@
 //! Moves to another Redis by each procedure of docs/redis/restart-and-move.md, under a daemon with
 //! a standby and scheduled jobs.
 
+mod empty_server;
+
 use std::fs;
 use std::time::Duration;
 
