@@ -75,11 +75,10 @@ fn the_cure_of_troubleshooting_frees_a_lock_whose_releases_two_servers_have_miss
         Run::without_url(words(line)).env("REDLOCK_RUN_URL", &urls).finish().any_output()
     };
     // A rolling restart, in which a pipeline ends while each of two servers is down.
-    for restarted in 0..2 {
+    for server in &mut servers[..2] {
         let acquired = run("acquire --ttl 1h staging");
         let token = acquired.stdout_text();
         acquired.expect_status(0);
-        let server = &mut servers[restarted];
         wait_until("the server has the lock", SOON, || server.redis.exists("staging"));
         server.kill();
         run(&format!("release --token {token} staging")).expect_status(0);
@@ -94,6 +93,8 @@ fn the_cure_of_troubleshooting_frees_a_lock_whose_releases_two_servers_have_miss
     let table = section("docs/guide/troubleshooting.md", "A lock is stuck");
     let row = table.lines().find(|row| row.contains("missed a release")).expect("the row");
     let cure = command_in(row, "DEL ").replace("KEY", "staging");
-    servers.iter().for_each(|server| server.redis.send(&words(&cure)));
+    for server in &servers {
+        server.redis.send(&words(&cure));
+    }
     run("-n --key staging echo ran").stdout("ran\n").expect_status(0);
 }

@@ -78,7 +78,7 @@ fn lines_of_notes(site: &Site, fourth: &str) -> Vec<(String, i32)> {
         .replace(" N ", &format!(" {} ", site.newest_number("deploy")))
         .replace("KEY", "deploy");
     let pause = format!("{PAUSE} {}", command_in(&notes, "--url redis-new"));
-    vec![(failed, 1), (newest, 0), (pause, 0)]
+    vec![(newest, 0), (failed, 1), (pause, 0)]
 }
 
 #[test]
