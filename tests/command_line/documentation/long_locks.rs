@@ -7,62 +7,56 @@ use std::time::{Duration, Instant};
 use super::steps::{command_in, words};
 use super::{inline_code, section};
 use crate::support::wait::SOON;
-use crate::support::{Outcome, Run, Running, Server, stalls, wait_until};
+use crate::support::{Outcome, Run, Server, stalls, wait_until};
 
 const HOUR_IN_MILLIS: i64 = 3_600_000;
 
-/// A lock whose step has extended it by two hours, at the end of `acquire`'s `--ttl`.
-struct ExtendedLock {
-    server: Server,
-    /// Dropping this kills the background process of `acquire`.
-    _acquire: Running,
+/// Acquires a lock with `options`, extends it by two hours in a step, and returns its server once
+/// `acquire`'s `--ttl` has ended. Returns `None` if the machine was too slow for the step.
+fn outlast_ttl_of_extended_lock(options: &str) -> Option<Server> {
+    const TTL: Duration = Duration::from_secs(3);
+    let step = inline_code("docs/reference/commands.md", "`acquire`", "redlock-run --token");
+    let server = Server::start();
+    let began = Instant::now();
+    let line = format!("acquire {options} --ttl {} staging", TTL.as_secs());
+    let mut acquire = Run::on(&server, words(&line)).spawn();
+    let acquired = acquire.finish().any_output();
+    let latest_end = Instant::now() + TTL;
+    let extended = Run::of("sh", ["-c", &step])
+        .env("REDLOCK_RUN_URL", server.url())
+        .env("REDLOCK_RUN_HELD", acquired.stdout_text().trim())
+        .finish();
+    let left = server.redis.pttl("staging");
+    if began.elapsed() > TTL * 2 / 3 {
+        return None;
+    }
+    acquired.expect_status(0);
+    extended.expect_status(0);
+    assert!(left > HOUR_IN_MILLIS, "{left}");
+    sleep(latest_end.saturating_duration_since(Instant::now()));
+    wait_until("no process of acquire is left", SOON, || acquire.processes().is_empty());
+    Some(server)
 }
 
-impl ExtendedLock {
-    /// Returns `None` if the machine was too slow to finish the step within `--ttl`.
-    fn at_end_of_ttl(options: &str) -> Option<Self> {
-        const TTL: Duration = Duration::from_secs(3);
-        let step = inline_code("docs/reference/commands.md", "`acquire`", "redlock-run --token");
-        let server = Server::start();
-        let began = Instant::now();
-        let line = format!("acquire {options} --ttl {} staging", TTL.as_secs());
-        let mut acquire = Run::on(&server, words(&line)).spawn();
-        let acquired = acquire.finish().any_output();
-        let latest_end = Instant::now() + TTL;
-        let extended = Run::of("sh", ["-c", &step])
-            .env("REDLOCK_RUN_URL", server.url())
-            .env("REDLOCK_RUN_HELD", acquired.stdout_text().trim())
-            .finish();
-        let left = server.redis.pttl("staging");
-        if began.elapsed() > TTL * 2 / 3 {
-            return None;
-        }
-        acquired.expect_status(0);
-        extended.expect_status(0);
-        assert!(left > HOUR_IN_MILLIS, "{left}");
-        sleep(latest_end.saturating_duration_since(Instant::now()));
-        wait_until("no process of acquire is left", SOON, || acquire.processes().is_empty());
-        Some(Self { server, _acquire: acquire })
-    }
-
-    fn rival(&self) -> Outcome {
-        Run::on(&self.server, ["-n", "--key", "staging", "true"]).finish().any_output()
-    }
+fn rival(server: &Server) -> Outcome {
+    Run::on(server, ["-n", "--key", "staging", "true"]).finish().any_output()
 }
 
 #[test]
 fn a_plain_lock_keeps_the_extension_of_a_step() {
-    let Some(lock) = stalls::until_conclusive(|| ExtendedLock::at_end_of_ttl("")) else { return };
-    assert!(lock.server.redis.pttl("staging") > HOUR_IN_MILLIS);
-    lock.rival().expect_status(75);
+    let Some(server) = stalls::until_conclusive(|| outlast_ttl_of_extended_lock("")) else {
+        return;
+    };
+    assert!(server.redis.pttl("staging") > HOUR_IN_MILLIS);
+    rival(&server).expect_status(75);
 }
 
 #[test]
 fn a_renewed_lock_is_free_at_the_end_of_its_ttl_despite_an_extension() {
     for options in [&format!("--pid {}", std::process::id()), "--keep-alive"] {
-        let trial = || ExtendedLock::at_end_of_ttl(options);
-        let Some(lock) = stalls::until_conclusive(trial) else { return };
-        lock.rival().expect_status(0);
+        let trial = || outlast_ttl_of_extended_lock(options);
+        let Some(server) = stalls::until_conclusive(trial) else { return };
+        rival(&server).expect_status(0);
     }
 }
 
