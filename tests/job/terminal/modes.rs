@@ -84,6 +84,23 @@ fn the_modes_are_not_restored_after_a_normal_exit() {
     assert_eq!(after.local_flags, before.local_flags - changed);
 }
 
+/// Like a pager, the reader turns echo off before the run starts, and on again before it exits.
+#[test]
+fn echo_stays_on_if_a_pager_exits_before_the_job_dies() {
+    let script = "mkfifo paging;
+        { read x <paging; redlock-run --key job yes; } |
+        { stty -echo -icanon </dev/tty; echo >paging; read x; stty echo icanon </dev/tty; }";
+    let [before, after] = modes_after(script, |_, _| {});
+    assert_eq!(before.local_flags, after.local_flags);
+}
+
+#[test]
+fn the_other_modes_are_restored_for_a_caller_that_has_turned_echo_off() {
+    let script = "stty -echo; redlock-run --key job sh -c 'stty -icanon -isig; kill -9 $$'";
+    let [before, after] = modes_after(script, |_, _| {});
+    assert_eq!(after.local_flags, before.local_flags - LocalFlags::ECHO);
+}
+
 #[test]
 fn the_shell_owns_the_terminal_however_the_run_ends() {
     let mut terminal = Terminal::new();
