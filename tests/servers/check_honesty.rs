@@ -23,13 +23,39 @@ fn the_keys_of_an_interrupted_check_expire_within_a_minute_and_are_never_listed(
     wait_until("the check hangs", SOON, || server.waiters() == 1);
     check.signal(SIGKILL);
     check.finish().expect_signal(SIGKILL);
+    assert_trial_keys_expire_and_are_not_listed(&server);
+}
+
+/// `check` tries SET, TIME and RPUSH in that order. RPUSH must still find the string of SET.
+#[test]
+fn the_keys_of_an_interrupted_check_expire_on_a_slow_link_too() {
+    let server = Server::start();
+    let proxy = Proxy::on_socket(&server);
+    proxy.replace("TIME", &["BLPOP", "reply", "0"]);
+    let mut check =
+        Run::without_url(["check", "--command-timeout", "60s", "--url", proxy.url()]).spawn();
+    let has_sent = |command: &str| {
+        String::from_utf8_lossy(&proxy.seen().requests).contains(&format!("\r\n{command}\r\n"))
+    };
+    wait_until("the check awaits TIME", SOON, || has_sent("time") && server.waiters() == 1);
+    check.keeps_running(Duration::from_millis(1200));
+    // The next script would erase the trial lock.
+    proxy.replace("EVAL", &["BLPOP", "nothing", "0"]);
+    server.redis.send(&["RPUSH", "reply", "late"]);
+    wait_until("the check hangs after RPUSH", SOON, || has_sent("rpush") && server.waiters() == 1);
+    check.signal(SIGKILL);
+    check.finish().expect_signal(SIGKILL);
+    assert_trial_keys_expire_and_are_not_listed(&server);
+}
+
+fn assert_trial_keys_expire_and_are_not_listed(server: &Server) {
     let left: Vec<String> = server.redis.query(&["KEYS", "*"]);
     assert!(left.iter().any(|key| key.ends_with(":last")), "{left:?}");
     for key in left {
         let ttl = server.redis.pttl(&key);
         assert!(ttl != -1 && ttl <= 60_000, "{key}: {ttl}");
     }
-    Run::on(&server, ["status"]).finish().expect_status(0);
+    Run::on(server, ["status"]).finish().expect_status(0);
 }
 
 #[test]
