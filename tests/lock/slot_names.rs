@@ -32,6 +32,7 @@ fn a_nested_run_joins_the_slot_of_its_outer_run_whatever_its_own_options_say() {
         }
         for inner in [
             "-k job",
+            "--slots 1 -k job",
             "--slots 2 -k job",
             "--slots 9 -k job",
             "-s -k job",
@@ -51,6 +52,19 @@ fn a_nested_run_of_another_key_begins_with_its_first_slot() {
     let _first = holding(&server, &[]);
     let inner = "redlock-run -n --slots 3 -k other printenv REDLOCK_RUN_SLOT";
     sh(&server, &["--slots", "2"], inner).finish().stdout("1\n").expect_status(0);
+}
+
+#[test]
+fn the_only_slot_of_a_pool_has_the_number_1() {
+    let server = Server::start();
+    run(&server, "--slots 1 -k gpu printenv REDLOCK_RUN_SLOT").stdout("1\n").expect_status(0);
+    run(&server, "-k gpu printenv REDLOCK_RUN_SLOT").expect_status(1);
+    slot_under(&server, &acquire(&server, "--slots 1 job")).stdout("1\n").expect_status(0);
+    // The outer run gets slot 2, whose number only a run without --slots passes on.
+    for (option, slot) in [("--slots 1", "1\n"), ("", "2\n")] {
+        let inner = format!("redlock-run {option} -k gpu printenv REDLOCK_RUN_SLOT");
+        sh(&server, &["--slots", "2"], &inner).finish().stdout(slot).expect_status(0);
+    }
 }
 
 #[test]
