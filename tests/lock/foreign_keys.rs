@@ -156,3 +156,16 @@ fn check_reports_data_at_the_key_that_would_keep_every_run_out() {
     }
     assert_eq!(server.redis.query::<u64>(&["EXISTS", "list", "setting", "lock"]), 3);
 }
+
+#[test]
+fn a_job_that_keeps_its_own_cursor_at_the_last_key_is_still_monitored() {
+    let server = Server::start();
+    server.redis.send(&["SET", "job:last", "42"]);
+    let alert = || Run::on(&server, ["status", "--failed"]).finish();
+    sh(&server, &[], "exit 3").finish().expect_status(3);
+    alert().stdout_contains(KEY).expect_status(1);
+    sh(&server, &[], "true").finish().expect_status(0);
+    alert().expect_status(0);
+    assert_eq!(server.redis.get("job:last").as_deref(), Some("42"));
+    assert_eq!(server.redis.pttl("job:last"), -1);
+}

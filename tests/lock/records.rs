@@ -171,3 +171,19 @@ fn a_run_under_clocks_that_were_a_year_ahead_hides_no_later_failure() {
         run("status --failed").expect_status(0);
     }
 }
+
+#[test]
+fn a_failure_is_reported_from_the_history_if_its_record_was_evicted() {
+    let servers = [(); 3].map(|()| Server::start());
+    let urls = servers.each_ref().map(Server::url);
+    let call = |urls: &[String], line: &str| {
+        Run::without_url(line.split(' ')).env("REDLOCK_RUN_URL", urls.join(" ")).finish()
+    };
+    // The third server misses the failure, and keeps the record of an earlier success.
+    call(&urls[2..], "-k job true").expect_status(0);
+    call(&urls[..2], "-k job false").any_output().expect_status(1);
+    servers[..2].iter().for_each(|server| server.redis.send(&["DEL", "job:last"]));
+    for urls in [&urls[..1], &urls] {
+        call(urls, "status --failed").stdout_contains("job").expect_status(1);
+    }
+}
