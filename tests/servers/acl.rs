@@ -374,3 +374,20 @@ fn a_refusal_by_two_nodes_exits_77_although_the_third_is_down() {
         denied(&servers[0], run.env("REDLOCK_RUN_PASSWORD", password).finish());
     }
 }
+
+#[test]
+fn check_fails_if_the_user_has_only_the_side_keys_of_the_job() {
+    let server = server_with_user("~job:* +@all");
+    let check = || {
+        Run::on(&server, ["check", "--user", "jobs", KEY])
+            .env("REDLOCK_RUN_PASSWORD", PASSWORD)
+            .finish()
+    };
+    let outcome = check().stdout_contains("cannot use 'job'");
+    let text = outcome.stdout_text();
+    outcome.expect_status(77);
+    paste_the_hint(&server, &text);
+    // The warning about persistence remains.
+    check().any_output().expect_status(1);
+    as_user(&server, &[], "true").finish().expect_status(0);
+}
