@@ -1,6 +1,8 @@
 //! Test helpers: private Redis servers, network faults, runs with a clean environment, real
 //! terminals, and waiting for conditions.
 
+#[allow(dead_code)] // Not used by the other test programs.
+pub(crate) mod balancer;
 pub(crate) mod bash;
 pub(crate) mod certificates;
 pub(crate) mod client;
