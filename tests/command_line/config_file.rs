@@ -203,3 +203,32 @@ fn check_names_a_repeated_setting_and_still_exits_0() {
     );
     assert_eq!(check(url), [""; 0]);
 }
+
+#[test]
+fn check_warns_of_a_pasted_line_that_runs_skip_because_of_its_dash() {
+    let server = Server::start_with(&["--appendonly", "yes"]);
+    for (start, is_malformed) in [
+        ("- REDLOCK_RUN_URL", true),
+        ("    - \"REDLOCK_RUN_URL", true),
+        ("--url", true),
+        ("-e REDLOCK_RUN_URL", true),
+        ("-", true),
+        ("-NEWER_NAME", false),
+        ("export -REDLOCK_RUN_2FA ", false),
+    ] {
+        let text = format!("\u{feff}# Redis\r\n{start}=redis://:{PASSWORD}@db\r\n");
+        assert_runs(with_settings(&server, &text).env("REDIS_URL", server.url()));
+        let outcome = Run::without_url(["check"])
+            .env("REDLOCK_RUN_CONFIG", server.dir().join("settings"))
+            .env("REDIS_URL", server.url())
+            .finish();
+        let report = outcome.stdout_text();
+        assert_eq!(
+            report.contains("settings, line 2 is ignored"),
+            is_malformed,
+            "{start}: {report}"
+        );
+        assert!(!report.contains(PASSWORD), "{report}");
+        outcome.stdout_contains("a lock was taken").expect_status(is_malformed.into());
+    }
+}

@@ -25,6 +25,12 @@ pub(super) fn check_settings(args: &ServerArgs, setup: &ServerSetup, report: &mu
         let hint = config::IgnoredTlsSetting::HINT;
         report.add_finding(FindingSeverity::Warn, "encryption", setting.to_string(), hint);
     }
+    // The line itself is not shown: it may contain a password.
+    for place in &setup.malformed_lines {
+        let text = format!("{place} is ignored: it starts with '-' and is not a setting");
+        let hint = "use NAME=VALUE without a dash, as in REDLOCK_RUN_URL=ADDRESS";
+        report.add_finding(FindingSeverity::Warn, "config", text, hint);
+    }
     // This is no warning, because appending a line is a common way to change a setting.
     for RepeatedSetting { place, is_url } in &setup.repeated_settings {
         let advice = if *is_url { "; to use several servers, put them on one line" } else { "" };
