@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nix::sys::signal::Signal::SIGKILL;
+use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use super::waiters::{Waiters, end};
 use crate::support::jobs::Gate;
@@ -215,6 +215,23 @@ fn a_job_restores_its_lock_on_a_node_that_returns_while_a_pause_waits() {
     job.keeps_running(Duration::from_secs(6));
     gate.open();
     [job, pause].into_iter().for_each(succeeds);
+}
+
+#[test]
+fn resume_says_that_it_has_lifted_an_earlier_pause_although_a_waiting_one_returns() {
+    let redis_servers = Servers::of(1);
+    let _job = redis_servers.job("-k a", &redis_servers.gate(), "true");
+    succeeds(redis_servers.run("pause b").spawn());
+    let mut pause = redis_servers.waiting_pause("a b");
+    redis_servers
+        .run("resume b")
+        .finish()
+        .stderr_contains("job 'b' was resumed, but a pause by ")
+        .stderr_contains("a queued run may have started, and any earlier pause was lifted")
+        .expect_status(75);
+    pause.signal(SIGTERM);
+    pause.finish().any_output().expect_status(75);
+    succeeds(redis_servers.run("-n -k b true").spawn());
 }
 
 #[test]
