@@ -40,24 +40,24 @@ impl Deadline {
             });
         }
         if let (true, Some(resumed_by)) = (progress.both_were_stopped, progress.resumed_by) {
-            let nominal = resumed_by + SLACK;
-            let what = "the deadline for a resumed run";
-            return Some(Self {
-                what,
-                certain: nominal,
-                nominal,
-                stalls_count_from: resumed_by,
-                is_lease_end: false,
-            });
+            return Some(Self::after_resuming(resumed_by, SLACK));
         }
         let nominal = lease_end?;
         let expired = nominal + LEASE_ROUNDING;
-        let stalls_count_from = nominal - plan.margin();
+        let kill_is_due = nominal - plan.margin();
+        // A KILL that was overdue when both were resumed gets its usual margin, counted from then.
+        // That does not excuse releasing the lock before the job is dead.
+        if let Some(resumed_by) = progress.resumed_by
+            && progress.both_stopped_until > Some(kill_is_due)
+            && progress.taken_by.is_none_or(|taken| taken + LEASE_ROUNDING >= nominal)
+        {
+            return Some(Self::after_resuming(resumed_by, plan.margin() + LEASE_ROUNDING));
+        }
         let deadline = Self {
             what: "the lease's end",
             certain: expired,
             nominal,
-            stalls_count_from,
+            stalls_count_from: kill_is_due,
             is_lease_end: true,
         };
         // If the lock was released and taken before the lease expired, that earlier time is the
@@ -68,5 +68,16 @@ impl Deadline {
             }
             _ => deadline,
         })
+    }
+
+    fn after_resuming(resumed_by: Moment, allowance: Duration) -> Self {
+        let nominal = resumed_by + allowance;
+        Self {
+            what: "the deadline for a resumed run",
+            certain: nominal,
+            nominal,
+            stalls_count_from: resumed_by,
+            is_lease_end: false,
+        }
     }
 }

@@ -45,6 +45,10 @@ impl Progress {
         if self.next <= 3 || self.next == fixture.plan.steps.len() {
             fixture.log_event(format!("{action:?}"));
         }
+        let resumes = matches!(action, Action::Signal(_, Signal::SIGCONT));
+        if resumes && fixture.both_are_stopped() {
+            self.both_stopped_until = Some(Moment::now());
+        }
         match action {
             Action::Signal(who, signal) => fixture.signal(who, signal),
             Action::Network(mode) => {
@@ -82,7 +86,7 @@ impl Progress {
                 self.broken_by = Some(Moment::now());
             }
         }
-        if matches!(action, Action::Signal(_, Signal::SIGCONT)) {
+        if resumes {
             self.resumed_by = Some(Moment::now());
         }
         Ok(())

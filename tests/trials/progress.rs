@@ -42,6 +42,8 @@ pub(crate) struct Progress {
     pub(crate) taken_by: Option<Moment>,
     /// Wrapper and guard were both stopped when the other client took the lock.
     pub(crate) both_were_stopped: bool,
+    /// Wrapper and guard were both still stopped at this time, just before they were resumed.
+    pub(crate) both_stopped_until: Option<Moment>,
     /// The lock had been stolen or deleted by this time.
     pub(crate) broken_by: Option<Moment>,
     /// `stop --force` had set its flag by this time.
