@@ -145,7 +145,7 @@ impl<'a> Site<'a> {
         }
         match call.end {
             End::Exit(status) => {
-                fs::write(dir.path().join("status"), status.to_string()).expect("a file")
+                fs::write(dir.path().join("status"), status.to_string()).expect("a file");
             }
             End::Signal(signal) => run.signal(signal),
             End::Subcommand(words) => {
