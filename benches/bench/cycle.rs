@@ -59,6 +59,16 @@ impl Contender {
         figures.sort_unstable();
         quantile(&figures, 50)
     }
+
+    /// The median number of system calls. One trace is not enough, because timing decides how often
+    /// a poll loop wakes up.
+    fn median_system_calls(&self) -> Option<u64> {
+        const TRACES: usize = 21;
+        let mut counts: Vec<_> =
+            (0..TRACES).map(|_| system_calls(&self.line())).collect::<Option<_>>()?;
+        counts.sort_unstable();
+        Some(quantile(&counts, 50))
+    }
 }
 
 /// Prints the table. The commands take turns, in a new order each round: a machine that drifts then
@@ -133,7 +143,7 @@ pub(crate) fn compare(server: &Server, etcd: Option<&Etcd>, rounds: usize) {
         let (faults, switches) =
             (contender.median(|cost| cost.faults), contender.median(|cost| cost.switches));
         let calls =
-            system_calls(&contender.line()).map_or("-".to_owned(), |calls| calls.to_string());
+            contender.median_system_calls().map_or("-".to_owned(), |calls| calls.to_string());
         println!(
             "{:38}{:>7.2}{:>8.2}{:>7.2}{ratio:>9}{faults:>8}{switches:>9}{calls:>7}",
             contender.name,
