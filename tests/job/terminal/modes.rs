@@ -85,11 +85,12 @@ fn the_modes_are_not_restored_after_a_normal_exit() {
 }
 
 /// Like a pager, the reader turns echo off before the run starts, and on again before it exits.
+/// The last `read` keeps the pipe open until echo is on: the shell would close it to exec `stty`.
 #[test]
 fn echo_stays_on_if_a_pager_exits_before_the_job_dies() {
     let script = "mkfifo paging;
         { read x <paging; redlock-run --key job yes; } |
-        { stty -echo -icanon </dev/tty; echo >paging; read x; stty echo icanon </dev/tty; }";
+        { stty -echo -icanon </dev/tty; echo >paging; read x; stty echo icanon </dev/tty; read x; }";
     let [before, after] = modes_after(script, |_, _| {});
     assert_eq!(before.local_flags, after.local_flags);
 }
