@@ -32,6 +32,23 @@ fn a_time_zone_that_is_a_device_a_pipe_or_a_huge_file_is_not_read() {
     }
 }
 
+#[test]
+fn millions_of_malformed_config_lines_fit_in_a_gigabyte_and_check_names_the_first() {
+    let server = Server::start();
+    let file = server.dir().join("a-name-that-every-warning-repeats.conf");
+    let text = format!("REDLOCK_RUN_URL={}\n{}", server.url(), "-=\n".repeat(5_000_000));
+    std::fs::write(&file, text).expect("a file");
+    let call = |args: &str| {
+        let script = format!("ulimit -c 0; ulimit -v 1048576; exec redlock-run {args}");
+        Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_CONFIG", &file).finish()
+    };
+    call("-k job echo ran").stdout("ran\n").expect_status(0);
+
+    let checked = call("check");
+    checked.check(checked.stdout_text().matches(" is ignored").count() == 20, "20 warnings");
+    checked.stdout_contains("line 2 is").stdout_contains("line 21 is").expect_status(1);
+}
+
 /// Quadratic time would be five billion steps here.
 #[test]
 fn a_long_pattern_takes_linear_time() {
