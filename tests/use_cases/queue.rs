@@ -84,6 +84,27 @@ fn two_customers_that_fail_slowly_do_not_starve_a_worker() {
 }
 
 #[test]
+fn each_failed_attempt_is_logged_without_the_task_or_its_output() {
+    if tools::find("redis-cli").is_none() {
+        return;
+    }
+    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
+    // The first two attempts exit with codes 2 and 1.
+    let work =
+        "#!/bin/sh\nprintf '%s\\n' \"$1\" | tee -a started\nexit $((3 - $(wc -l <started)))\n";
+    write_executable(&dir.path().join("work"), work, 0o755);
+    let task = r"c%s\n7 S3cret";
+    push(&server, &[task.into()]);
+    let run = queue_script("worker", &["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
+    let worker = run.in_dir(dir.path()).spawn();
+    wait_until("the third attempt succeeds", SOON, || results(&server) == [task]);
+
+    let line = |code| format!("do-task: a task of c%s\\n7 failed with exit code {code}\n");
+    assert_eq!(worker.stderr_so_far(), line(2) + &line(1));
+    assert_eq!(worker.stdout_so_far(), "");
+}
+
+#[test]
 fn a_task_that_ends_with_newlines_is_done_once_and_unchanged() {
     if tools::find("redis-cli").is_none() {
         return;
