@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::support::jobs::write_executable;
+use crate::support::jobs::{holding, write_executable};
 use crate::support::pty::Pty;
 use crate::support::rng::Rng;
 use crate::support::run::path_with_the_program;
@@ -312,6 +312,36 @@ fn a_line_that_follows_the_remark_on_flock_runs_on_only_one_host() {
         let outcome = run.env("REDLOCK_RUN_URL", server.url()).finish();
         outcome.any_output().stdout(output).expect_status(0);
     }
+}
+
+#[test]
+fn a_job_that_follows_the_hint_on_a_shared_flock_file_raises_the_alert_if_it_is_skipped() {
+    let outcome =
+        convert("0 3 * * * flock -n /db echo backup\n0 4 * * * flock -n /db echo report\n");
+    let (converted, remarks) = (outcome.stdout_text(), outcome.stderr_text());
+    outcome.any_output().expect_status(0);
+    let advice_after = |words: &str| {
+        let (_, rest) = remarks.split_once(words).expect(words);
+        rest.split([',', '\n']).next().expect("the advice")
+    };
+    let options = advice_after("flock's -n becomes ");
+    let nested = advice_after("flock FILE with ").replace("NAME", &format!("job {options}"));
+    let crontab = converted.replace("flock -n /db", &nested);
+    super::check_crontab::check(&crontab).expect_status(0);
+
+    let server = Server::start();
+    let start = |job: &str| {
+        let line = crontab.lines().find(|line| line.contains(job)).expect(job);
+        Run::of("sh", ["-c", &command_of(line)]).env("REDLOCK_RUN_URL", server.url()).finish()
+    };
+    let alert = || Run::on(&server, ["status", "--failed", "--overdue", "shop-*"]).finish();
+    start("echo report").any_output().stdout("report\n").expect_status(0);
+    alert().expect_status(0);
+
+    let _holder = holding(&server, &[]);
+    let skipped = start("echo backup");
+    alert().stdout_contains("shop-").stdout_contains("exit 1").expect_status(1);
+    skipped.stdout("").stderr_contains("lock 'job' is held").expect_status(1);
 }
 
 #[test]
