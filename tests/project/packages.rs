@@ -237,9 +237,11 @@ fn each_version_is_larger_than_the_one_before() {
         commit 0.2.0 2026-12-26; git tag v0.3.0; refused v0.3.0
         git tag v0.2.0; grows
         commit 0.2.0 2026-12-27; grows
+        commit 0.2.9 2026-12-27; grows
+        commit 0.2.10 2026-12-27; grows
         commit 0.10.0 2026-12-28; git tag v0.10.0; grows"#;
-    let versions =
-        "0.1.0+20261224120000.g\n0.1.0+20261225120000.g\n0.2.0\n0.2.0+20261227120000.g\n0.10.0\n";
+    let versions = "0.1.0+20261224120000.g\n0.1.0+20261225120000.g\n0.2.0\n0.2.0+20261227120000.g\n\
+        0.2.9+20261227120000.g\n0.2.10+20261227120000.g\n0.10.0\n";
     let outcome = in_shell(&dir, script);
     outcome
         .stderr_contains("raise the version")
