@@ -47,7 +47,9 @@ fn a_pause_keeps_jobs_from_starting_until_anybody_resumes_them() {
     succeed(&server, "-n -k test-a true");
     run(&server, "status --json rep*").stdout_contains(r#""paused":true"#).expect_status(0);
     run(&server, "stop report")
-        .stderr_contains("hint: to lift the pause: redlock-run resume report")
+        .stderr_contains(
+            "hint: to lift the pause, which starts any waiting runs: redlock-run resume report",
+        )
         .expect_status(1);
     let mut waiter = Run::on(&server, ["-q", "-k", "prod-b", "echo", "ran"]).spawn();
     wait_until("it waits", SOON, || server.waiters() > 0);
