@@ -76,7 +76,7 @@ groups:
         expr: max by (lock) (redlock_run_partly_paused unless on (instance) instance:redlock_run_stale:age_seconds) == 1
         for: 5m
         annotations:
-          summary: "{{ $labels.lock }} is paused on too few servers: pause it again, or resume it"
+          summary: "{{ $labels.lock }} is paused on too few servers: pause it again, or resume it if the maintenance is over"
 
       # Only for the locks that ./crontab names.
       - alert: JobUnknown
