@@ -32,11 +32,13 @@ fn a_time_zone_that_is_a_device_a_pipe_or_a_huge_file_is_not_read() {
     }
 }
 
+/// Each remembered line costs a copy of the file's path. A long path therefore stands in for
+/// millions of lines, which an unoptimised build takes too long to parse.
 #[test]
-fn millions_of_malformed_config_lines_fit_in_a_gigabyte_and_check_names_the_first() {
+fn many_malformed_config_lines_fit_in_a_gigabyte_and_check_names_the_first() {
     let server = Server::start();
-    let file = server.dir().join("a-name-that-every-warning-repeats.conf");
-    let text = format!("REDLOCK_RUN_URL={}\n{}", server.url(), "-=\n".repeat(5_000_000));
+    let file = server.dir().join("./".repeat(1500) + "config");
+    let text = format!("REDLOCK_RUN_URL={}\n{}", server.url(), "-=\n".repeat(400_000));
     std::fs::write(&file, text).expect("a file");
     let call = |args: &str| {
         let script = format!("ulimit -c 0; ulimit -v 1048576; exec redlock-run {args}");
