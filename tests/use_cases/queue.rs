@@ -99,9 +99,25 @@ fn each_failed_attempt_is_logged_without_the_task_or_its_output() {
     let worker = run.in_dir(dir.path()).spawn();
     wait_until("the third attempt succeeds", SOON, || results(&server) == [task]);
 
-    let line = |code| format!("do-task: a task of c%s\\n7 failed with exit code {code}\n");
+    let line = |code| format!("do-task: a task for c%s\\n7 failed with exit code {code}\n");
     assert_eq!(worker.stderr_so_far(), line(2) + &line(1));
     assert_eq!(worker.stdout_so_far(), "");
+}
+
+#[test]
+fn a_failed_task_still_pauses_if_the_log_is_a_closed_pipe() {
+    if tools::find("redis-cli").is_none() {
+        return;
+    }
+    let server = Server::start_on_port(&[]);
+    push(&server, &["c 1".into()]);
+    let (reader, log) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let run = queue_script("do-task", &["c", "false"]).env("REDLOCK_RUN_URL", server.tcp_url());
+    let started = Instant::now();
+    let status = run.into_command().stderr(log).status().expect("do-task starts");
+    assert_eq!(status.code(), Some(1), "{status}");
+    assert!(started.elapsed() >= Duration::from_secs(1));
 }
 
 #[test]
