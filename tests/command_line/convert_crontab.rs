@@ -325,7 +325,8 @@ fn a_job_that_follows_the_hint_on_a_shared_flock_file_raises_the_alert_if_it_is_
         rest.split([',', '\n']).next().expect("the advice")
     };
     let options = advice_after("flock's -n becomes ");
-    let nested = advice_after("flock FILE with ").replace("NAME", &format!("job {options}"));
+    let nested =
+        advice_after("flock FILE with ").replace("--key NAME", &format!("{options} --key job"));
     let crontab = converted.replace("flock -n /db", &nested);
     super::check_crontab::check(&crontab).expect_status(0);
 
