@@ -32,17 +32,19 @@ fn a_time_zone_that_is_a_device_a_pipe_or_a_huge_file_is_not_read() {
     }
 }
 
-/// Each remembered line costs a copy of the file's path. A long path therefore stands in for
-/// millions of lines, which an unoptimised build takes too long to parse.
+/// Each remembered line costs a copy of the file's path. A long path and a low limit stand in for
+/// the largest possible file, which an unoptimised build takes too long to parse.
 #[test]
-fn many_malformed_config_lines_fit_in_a_gigabyte_and_check_names_the_first() {
+fn a_million_malformed_config_lines_need_little_memory_and_check_names_the_first() {
     let server = Server::start();
-    let file = server.dir().join("./".repeat(1500) + "config");
-    let text = format!("REDLOCK_RUN_URL={}\n{}", server.url(), "-=\n".repeat(400_000));
+    let file = server.dir().join("./".repeat(100) + "config");
+    let text = format!("REDLOCK_RUN_URL={}\n{}", server.url(), "-=\n".repeat(1_000_000));
     std::fs::write(&file, text).expect("a file");
     let call = |args: &str| {
-        let script = format!("ulimit -c 0; ulimit -v 1048576; exec redlock-run {args}");
-        Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_CONFIG", &file).finish()
+        let script = format!("ulimit -c 0; ulimit -v 262144; exec redlock-run {args}");
+        let run = Run::of("sh", ["-c", &script]).env("REDLOCK_RUN_CONFIG", &file);
+        // glibc would reserve 64 MiB of address space for each thread.
+        run.env("MALLOC_ARENA_MAX", "1").finish()
     };
     call("-k job echo ran").stdout("ran\n").expect_status(0);
 
