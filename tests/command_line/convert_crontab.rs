@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use super::documentation::section;
 use crate::support::jobs::{holding, write_executable};
 use crate::support::pty::Pty;
 use crate::support::rng::Rng;
@@ -343,6 +344,29 @@ fn a_job_that_follows_the_hint_on_a_shared_flock_file_raises_the_alert_if_it_is_
     let skipped = start("echo backup");
     alert().stdout_contains("shop-").stdout_contains("exit 1").expect_status(1);
     skipped.stdout("").stderr_contains("lock 'job' is held").expect_status(1);
+}
+
+/// flock(1) runs the string of `-c` with the crontab's `SHELL`. In dash, `[[` fails, so this job
+/// would exit with code 0 before it has done anything.
+#[test]
+fn a_job_that_needs_bash_still_runs_after_its_shared_flock_file_is_replaced() {
+    let job = "flock -n /db -c '[[ -e app ]] || exit 0; echo ran'";
+    let outcome = convert(format!("SHELL=/bin/bash\n0 3 * * * {job}\n0 4 * * * {job}\n"));
+    let (converted, remarks) = (outcome.stdout_text(), outcome.stderr_text());
+    outcome.any_output().expect_status(0);
+    let manual = section("docs/reference/check-crontab.md", "Replace a shared flock file");
+
+    for advice in [remarks, manual.replace('\n', " ")] {
+        // Without advice on bash, a reader keeps flock's -c.
+        let shell = advice.split_once("needs bash, write ").map_or("-c", |(_, rest)| {
+            rest.trim_start_matches('`').split(['`', '\n']).next().expect("the advice")
+        });
+        let nested = format!("redlock-run -n -E 1 --key db {shell}");
+        let crontab = converted.replace("flock -n /db -c", &nested);
+        super::check_crontab::check(&crontab).expect_status(0);
+        let line = crontab.lines().nth(1).expect("a job");
+        assert_eq!(written_by("/bin/bash", line, &Server::start()), "ran\n", "{line}");
+    }
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn page(path: &str) -> String {
 }
 
 /// The text below `heading`, up to the next heading of any level.
-fn section(path: &str, heading: &str) -> String {
+pub(crate) fn section(path: &str, heading: &str) -> String {
     let text = page(path);
     let (_, below) =
         text.split_once(&format!("# {heading}\n")).unwrap_or_else(|| panic!("{path}: {heading}"));
