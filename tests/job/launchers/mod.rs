@@ -2,6 +2,7 @@
 //! it with `--nocapture`. `cell` runs one cell, and `rules` judges what happened.
 
 mod cell;
+mod monitors;
 mod rules;
 mod services;
 
