@@ -1,13 +1,16 @@
 //! Follows each recipe that decides whether a job runs, with a second host or a second call.
 
-use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
+mod python;
+mod rollout;
+
+use nix::sys::signal::Signal::SIGKILL;
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
 use super::{Reader, blocks, page, section};
 use crate::support::run::path_with_the_program;
 use crate::support::wait::SOON;
-use crate::support::{Running, tools, wait_until};
+use crate::support::{Running, wait_until};
 
 /// Logs its start, and runs until the file `ends` exists.
 pub(super) const WORKS: &str = "echo start >>starts; until [ -e ends ]; do sleep 0.1; done";
@@ -145,18 +148,6 @@ fn a_second_alert_is_sent_only_when_the_lock_has_expired() {
 }
 
 #[test]
-fn the_third_host_restarts_only_when_another_answers_again() {
-    let (reader, lines) = (Reader::new(), recipe("Restart a fleet, two hosts at a time"));
-    reader.put("bin/curl", WORKS);
-    let [first, second] = [(); 2].map(|()| working(&reader, &lines));
-    let third = reader.shell(&lines).spawn();
-    wait_for_a_waiter(&reader, "restart");
-    assert_eq!(reader.calls(), ["systemctl"; 2]);
-    let_finish(&reader, [first, second, third]);
-    assert_eq!(reader.calls(), ["systemctl"]);
-}
-
-#[test]
 fn a_start_after_an_outage_catches_up_once() {
     let (reader, line) = (Reader::new(), recipe("Catch up after an outage"));
     // It is three o'clock in the reader's zone, so this tick was hours ago.
@@ -240,35 +231,6 @@ fn the_script_for_the_last_day_fails_without_a_tick_or_a_date() {
     reader.put("bin/date", "exit 1");
     reader.run("redlock-run --schedule @daily -k bill ./script").any_output().expect_status(1);
     assert!(reader.calls().is_empty());
-}
-
-#[test]
-fn a_python_program_that_exits_while_it_waits_does_not_hang() {
-    let Some(python) = tools::python() else { return };
-    let reader = Reader::new();
-    let handler = "import signal, sys\nsignal.signal(signal.SIGTERM, lambda *_: sys.exit(7))\n";
-    let program = recipe("Hold a lock from Python, Node or another language");
-    reader.dir.script("program.py", &format!("{handler}{program}"));
-    reader.put("sync", WORKS);
-    let holder = working(&reader, "redlock-run --key job ./sync");
-    let mut waiter = reader.shell(&format!("exec {python} program.py")).spawn();
-    wait_for_a_waiter(&reader, "job");
-    waiter.signal(SIGTERM);
-    waiter.finish().stdout("").any_output().expect_status(7);
-    let_finish(&reader, [holder]);
-
-    // A program that gets the lock ends its run in order.
-    let was_interrupted = || {
-        let history = reader.run("redlock-run status --history --json job").stdout_text();
-        history.lines().next().expect("a run").contains(r#""cause":"signal""#)
-    };
-    let mut interrupted = reader.shell("exec redlock-run -k job -c 'echo $$; exec nap 60'").spawn();
-    interrupted.job();
-    interrupted.signal(SIGTERM);
-    interrupted.finish().any_output().expect_signal(SIGTERM);
-    assert!(was_interrupted());
-    reader.run(&format!("{python} program.py")).stdout("working under the lock\n").expect_status(0);
-    assert!(!was_interrupted());
 }
 
 /// A script that wraps itself as the manual says, and then runs `lines`.
