@@ -66,7 +66,7 @@ fn stop_ends_the_child_despite_its_trap() {
     let_finish(&reader, [stop, worker]);
 }
 
-/// The child's exit is the program's only warning, so it must not wait for the 5 s of grace.
+/// The program watches for the child's exit, which a grace period would delay by 5 s.
 #[test]
 fn a_lost_lock_ends_the_child_at_once() {
     let Some(python) = tools::python() else { return };
