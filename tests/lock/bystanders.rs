@@ -81,7 +81,9 @@ impl<'a> Site<'a> {
             Step::Call(line) => self.run(line.split(' ')).finish().any_output().expect_status(0),
             Step::Redis(line, reply) => assert_eq!(self.send_to_all(line, reply), self.copies),
             Step::Hold(options) => {
-                let mut holder = self.run(options.split(' ').chain(["-c", SLEEPS])).spawn();
+                // If the tests' group is orphaned, the kernel resumes all of its processes.
+                let run = self.run(options.split(' ').chain(["-c", SLEEPS]));
+                let mut holder = run.in_own_process_group().spawn();
                 holder.job();
                 return Some(holder);
             }
