@@ -26,6 +26,8 @@ mod process_1;
 mod prometheus;
 /// The queue example.
 mod queue;
+/// The queue example's login, and who can see its password.
+mod queue_login;
 /// The examples under real CI runners and with real jobs. Only `make test-real` runs these tests.
 mod real_programs;
 /// A daemon with `--standby`: hand-overs, and what monitoring says of them.

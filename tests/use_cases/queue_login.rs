@@ -1,0 +1,216 @@
+//! How `examples/queue` logs in to Redis, and who can see the password.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::examples::{example, queue_script};
+use crate::support::flavour::Flavour;
+use crate::support::jobs::write_executable;
+use crate::support::run::path_with_the_program;
+use crate::support::wait::{SOON, wait_until};
+use crate::support::{JobDir, Run, Running, Server, tools};
+
+/// The start of every password. No URL escapes this part.
+const SECRET: &str = "s3cret";
+
+/// A server with one task, and a host on which redis-cli logs its arguments.
+struct Queue {
+    server: Server,
+    dir: JobDir,
+}
+
+impl Queue {
+    /// Returns `None` if the test is skipped.
+    fn new(user: &str, password: &str) -> Option<Self> {
+        let cli = tools::find("redis-cli")?;
+        if !Flavour::Redis6_2.needed_to("run BLMOVE for an ACL user") {
+            return None;
+        }
+        let (server, dir) = (server_for(user, password), JobDir::new());
+        let log = dir.path().join("arguments");
+        let wrapper = format!(
+            "#!/bin/sh\nprintf '%s\\n' \"$*\" >>'{}'\nexec '{}' \"$@\"\n",
+            log.display(),
+            cli.display()
+        );
+        write_executable(&dir.path().join("redis-cli"), &wrapper, 0o755);
+        server.redis.send(&["RPUSH", "tasks", "customer-7 invoice"]);
+        Some(Self { server, dir })
+    }
+
+    /// Prepares `run` for this host. `HOST` in `url` stands for the server's address.
+    fn on_host(&self, run: Run, url: &str) -> Run {
+        run.env("PATH", format!("{}:{}", self.dir.path().display(), path_with_the_program()))
+            .env("REDLOCK_RUN_URL", url.replace("HOST", &address(&self.server)))
+            .in_dir(self.dir.path())
+    }
+
+    fn worker(&self, url: &str) -> Run {
+        self.on_host(queue_script("worker", &["sh", "-c", "env >environment"]), url)
+    }
+
+    /// Waits until the task is done, and returns the environment that its program had.
+    fn await_task(&self, worker: &mut Running) -> String {
+        wait_until("the task is done", SOON, || {
+            assert!(worker.status().is_none(), "{}", worker.stderr_so_far());
+            self.server.redis.exists("tasks:results")
+        });
+        self.dir.read("environment")
+    }
+
+    /// Asserts that redis-cli ran each of `scripts`, and never had the password as an argument.
+    #[track_caller]
+    fn assert_password_is_hidden(&self, scripts: &[&str]) {
+        let calls = self.dir.read("arguments");
+        assert!(scripts.iter().all(|script| calls.contains(script)), "{calls}");
+        assert!(!calls.contains(SECRET), "redis-cli got the password as an argument:\n{calls}");
+    }
+
+    /// Asserts that `worker` does the task without exposing the password.
+    #[track_caller]
+    fn assert_works(&self, worker: Run) {
+        self.await_task(&mut worker.spawn());
+        self.assert_password_is_hidden(&["next-lock.lua", "oldest-task.lua", "finish.lua"]);
+    }
+}
+
+/// A server on which `password` is valid only for `user`.
+fn server_for(user: &str, password: &str) -> Server {
+    let server = Server::start_on_port_with_password(&["--requirepass", "admin"], Some("admin"));
+    server.redis.send(&["ACL", "SETUSER", user, "on", &format!(">{password}"), "~*", "+@all"]);
+    server
+}
+
+fn address(server: &Server) -> String {
+    format!("127.0.0.1:{}", server.port())
+}
+
+#[test]
+fn a_worker_passes_no_password_from_the_url_as_an_argument() {
+    for (user, password, url) in [
+        ("default", "s3cret", "redis://:s3cret@HOST"),
+        ("jobs", "s3cret:a+b=", "redis://jobs:s3cret:a+b=@HOST/0"),
+        ("jobs", "s3cret+/@%41é1", "redis://jobs:s3cret%2B%2f%40%2541%C3%A91@HOST"),
+        ("jobs", r"s3cret *\n$x'\c", r"redis://jobs:s3cret *\n$x'%5Cc@HOST"),
+        ("a@b", "s3cret\n", "redis://a%40b:s3cret%0A@HOST"),
+    ] {
+        let Some(queue) = Queue::new(user, password) else { return };
+        queue.assert_works(queue.worker(url));
+    }
+}
+
+#[test]
+fn do_task_alone_passes_no_password_as_an_argument() {
+    for (url, variable) in [
+        ("redis://jobs:s3cret%2F@HOST", ""),
+        ("redis://jobs@HOST", "s3cret/"),
+        ("redis://jobs@HOST?password=s3cret%2F", "s3cret/"),
+    ] {
+        let Some(queue) = Queue::new("jobs", "s3cret/") else { return };
+        let do_task = example("queue/do-task").display().to_string();
+        let run = Run::without_url(["--key", "lock", "--", &do_task, "customer-7", "echo"]);
+        let run = queue.on_host(run, url).env("REDLOCK_RUN_PASSWORD", variable);
+        run.finish().expect_status(0);
+        let results: Vec<String> = queue.server.redis.query(&["LRANGE", "results", "0", "-1"]);
+        assert_eq!(results, ["customer-7 invoice"], "{url}");
+        queue.assert_password_is_hidden(&["oldest-task.lua", "finish.lua"]);
+    }
+}
+
+#[test]
+fn an_acl_user_can_have_its_password_in_a_variable() {
+    for (url, name, value) in [
+        ("redis://jobs@HOST", "REDLOCK_RUN_PASSWORD", "s3cret%41"),
+        ("redis://jobs:outdated@HOST", "REDLOCK_RUN_PASSWORD", "s3cret%41"),
+        ("redis://jobs@HOST", "REDLOCK_RUN_PASSWORD", "s3cret%41\r\n"),
+        ("redis://jobs:s3cret%2541@HOST", "REDLOCK_RUN_PASSWORD", "\r"),
+        ("redis://jobs@HOST", "REDISCLI_AUTH", "s3cret%41"),
+    ] {
+        let Some(queue) = Queue::new("jobs", "s3cret%41") else { return };
+        queue.assert_works(queue.worker(url).env(name, value));
+    }
+}
+
+#[test]
+fn the_login_leaves_the_programs_variables_alone() {
+    // The lowercase names are those that the login uses.
+    let own = ["REDISCLI_AUTH", "login", "password", "reason", "rest", "server", "user"];
+    let Some(queue) = Queue::new("default", SECRET) else { return };
+    let run = queue.worker("redis://:s3cret@HOST");
+    let run = own.iter().fold(run, |run, name| run.env(name, "mine"));
+    let environment = queue.await_task(&mut run.spawn());
+    let variables: BTreeSet<_> = environment.lines().collect();
+    for name in own {
+        assert!(variables.contains(&*format!("{name}=mine")), "{name}: {environment}");
+    }
+    let url = format!("REDLOCK_RUN_URL=redis://default:s3cret@{}", address(&queue.server));
+    assert!(variables.contains(&*url), "{environment}");
+}
+
+#[test]
+fn the_program_gets_rediscli_auth_from_the_variable_but_not_from_the_url() {
+    for (url, variable, expected) in
+        [("redis://HOST", SECRET, Some(SECRET)), ("redis://:s3cret@HOST", "", None)]
+    {
+        let Some(queue) = Queue::new("default", SECRET) else { return };
+        let mut worker = queue.worker(url).env("REDLOCK_RUN_PASSWORD", variable).spawn();
+        let environment = queue.await_task(&mut worker);
+        let auth = environment.lines().find_map(|line| line.strip_prefix("REDISCLI_AUTH="));
+        assert_eq!(auth, expected, "{url}");
+    }
+}
+
+#[test]
+fn a_url_that_redlock_run_refuses_stops_the_worker_before_redis_cli_runs() {
+    for (url, cause) in [
+        ("redis://:s3cret@x@HOST", "unescaped '@' in the URL"),
+        ("redis://:s3cret/x@HOST", "unescaped '/' in the URL"),
+        ("redis://:s3cret%@HOST", "unescaped '%' in the URL"),
+        ("redis://s3cret@HOST", "a Redis user was given without a password"),
+    ] {
+        let Some(queue) = Queue::new("default", "s3cret@x") else { return };
+        let outcome = queue.worker(url).finish();
+        outcome.check(!outcome.stderr_text().contains(SECRET), "no password in the message");
+        outcome.stderr_contains(cause).expect_status(1);
+        assert!(!queue.dir.has("arguments"), "{}", queue.dir.read("arguments"));
+    }
+}
+
+#[test]
+fn a_worker_that_starts_while_writes_are_paused_waits_silently() {
+    let Some(queue) = Queue::new("default", SECRET) else { return };
+    let paused = Instant::now();
+    queue.server.redis.send(&["CLIENT", "PAUSE", "3000", "WRITE"]);
+    let mut worker = queue.worker("redis://:s3cret@HOST").spawn();
+    queue.await_task(&mut worker);
+    assert_eq!(worker.stderr_so_far(), "");
+    assert!(paused.elapsed() > Duration::from_millis(2900), "{:?}", paused.elapsed());
+}
+
+#[test]
+fn a_user_needs_access_only_to_the_locks_of_its_customers() {
+    let Some(queue) = Queue::new("jobs", SECRET) else { return };
+    let keys = ["resetkeys", "~tasks", "~tasks:results", "~tasks:working-for:customer-*"];
+    queue.server.redis.send(&[&["ACL", "SETUSER", "jobs"], &keys[..]].concat());
+    queue.await_task(&mut queue.worker("redis://jobs:s3cret@HOST").spawn());
+}
+
+#[test]
+fn the_first_of_several_servers_has_the_tasks() {
+    let password = "s3cret,redis";
+    for (list, variable) in [
+        ("redis://:PASSWORD@HOST redis://:PASSWORD@SECOND redis://:PASSWORD@THIRD", ""),
+        ("redis://:PASSWORD@HOST/0,valkey://:PASSWORD@SECOND,REDIS://:PASSWORD@THIRD", ""),
+        ("redis://default:PASSWORD@HOST, redis://:PASSWORD@SECOND, redis://:PASSWORD@THIRD", ""),
+        ("redis://HOST redis://SECOND redis://THIRD", password),
+        ("redis://HOST SECOND THIRD", password),
+    ] {
+        let Some(queue) = Queue::new("default", password) else { return };
+        let others = [(); 2].map(|()| server_for("default", password));
+        let list = list
+            .replace("PASSWORD", password)
+            .replace("SECOND", &address(&others[0]))
+            .replace("THIRD", &address(&others[1]));
+        queue.assert_works(queue.worker(&list).env("REDLOCK_RUN_PASSWORD", variable));
+    }
+}
