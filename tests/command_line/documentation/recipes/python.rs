@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM};
+use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
@@ -13,8 +13,8 @@ const HEADING: &str = "Hold a lock from Python, Node or another language";
 
 /// Handlers, because the child would inherit ignored signals.
 const SURVIVES_SIGNALS: &str = "import os, signal, time
-for number in signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT:
-    signal.signal(number, lambda *_: None)
+for name in 'SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2':
+    signal.signal(signal.Signals[name], lambda *_: None)
 ";
 
 /// Works until the file `ends` exists, and watches the child as the manual advises.
@@ -39,7 +39,7 @@ fn a_rival_is_refused_while_a_signalled_program_finishes_its_task() {
     let Some(python) = tools::python() else { return };
     let reader = Reader::new();
     let worker = start_worker(&reader, &python);
-    for signal in [SIGTERM, SIGINT, SIGHUP, SIGQUIT] {
+    for signal in [SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2] {
         killpg(Pid::from_raw(worker.pid()), signal).expect("the program's group");
         reader.run("redlock-run --wait 500ms --key job true").any_output().expect_status(75);
     }
