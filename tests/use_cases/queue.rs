@@ -226,6 +226,14 @@ fn a_worker_refuses_a_mistyped_queue() {
 }
 
 #[test]
+fn a_worker_refuses_a_queue_whose_lock_names_are_too_long() {
+    let server = Server::start_on_port(&[]);
+    let run = queue_script("worker", &["echo"]).env("REDLOCK_RUN_URL", server.tcp_url());
+    let outcome = run.env("QUEUE", "q".repeat(1024)).finish();
+    outcome.stderr_contains("a key must be at most 1024 bytes").expect_status(1);
+}
+
+#[test]
 fn without_the_permission_for_ltrim_postponing_leaves_the_list_as_it_is() {
     let Some(cli) = tools::find("redis-cli") else { return };
     let server = Server::start_on_port(&[]);
