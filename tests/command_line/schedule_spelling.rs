@@ -124,17 +124,22 @@ fn a_zone_with_a_reversed_sign_keeps_its_ticks_and_only_a_person_is_told() {
     let run = |zone: &str, options: &[&str]| {
         server.redis.send(&["FLUSHALL"]);
         let expression = format!("CRON_TZ={zone} * * * * *");
+        // Messages are written by a thread, so the job's output can overtake them. On the terminal,
+        // the job therefore waits for a line.
         sh(
             &server,
             &[&["--schedule", &expression], options].concat(),
-            "echo tick=$REDLOCK_RUN_TICK",
+            "[ -t 0 ] && read -r _; echo tick=$REDLOCK_RUN_TICK",
         )
     };
     let unwatched = run("UTC+9", &[]).finish();
     unwatched.check(!unwatched.stderr_text().contains("Greenwich"), "no warning for cron to mail");
     unwatched.stdout_contains(":00-09:00\n").any_output().expect_status(0);
-    let shown = Pty::spawn(run("UTC+9", &[]).into_command()).read_until("tick=");
-    assert!(shown.contains("means UTC-09:00 (west of Greenwich), not UTC+09:00 (east)"), "{shown}");
+    let mut terminal = Pty::spawn(run("UTC+9", &[]).into_command());
+    terminal.read_until("means UTC-09:00 (west of Greenwich), not UTC+09:00 (east)");
+    terminal.write("\n");
+    terminal.read_until(":00-09:00\r\n");
+    assert!(terminal.wait().success());
     for (zone, cure, offset) in
         [("UTC+05:30", "<+0530>-05:30", "+05:30"), ("GMT-3", "<-0300>+03:00", "-03:00")]
     {
