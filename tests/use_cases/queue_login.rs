@@ -148,6 +148,17 @@ fn the_login_leaves_the_programs_variables_alone() {
 }
 
 #[test]
+fn a_program_runs_even_if_the_scripts_have_a_function_of_that_name() {
+    for name in ["decode", "redis", "fail"] {
+        let Some(queue) = Queue::new("default", SECRET) else { return };
+        write_executable(&queue.dir.path().join(name), "#!/bin/sh\nenv >environment\n", 0o755);
+        let worker = queue.on_host(queue_script("worker", &[name]), "redis://:s3cret@HOST");
+        let environment = queue.await_task(&mut worker.spawn());
+        assert!(environment.contains("REDLOCK_RUN_KEY=tasks:working-for:customer-7"), "{name}");
+    }
+}
+
+#[test]
 fn the_program_gets_rediscli_auth_from_the_variable_but_not_from_the_url() {
     for (url, variable, expected) in
         [("redis://HOST", SECRET, Some(SECRET)), ("redis://:s3cret@HOST", "", None)]
