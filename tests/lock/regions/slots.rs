@@ -7,7 +7,7 @@ use super::servers::{Regions, SPARE_TIME, call_directly, token_of};
 use super::waits::PROMPTLY;
 use super::{ACQUIRE, ALL_NEAR, PATIENT};
 use crate::support::wait::{SOON, watch_until};
-use crate::support::{Outcome, Running, Server, in_parallel, stalls, wait_until};
+use crate::support::{JobDir, Outcome, Run, Running, Server, in_parallel, stalls, wait_until};
 
 /// The keys of the slots of `job`.
 const SLOTS: [&str; 4] = ["job", "job:slot:2", "job:slot:3", "job:slot:4"];
@@ -21,26 +21,45 @@ fn slots_with(server: &Server, is_wanted: impl Fn(&str) -> bool) -> Vec<&'static
 #[test]
 fn the_waiters_of_a_pool_wait_for_a_hung_server_at_the_same_time() {
     Regions::run(Plain, &ALL_NEAR, |regions| {
-        let (healthy, all) = (&regions.servers[..2], "job:slot:1 job:slot:2 job:slot:3 job:slot:4");
-        let old = token_of(call_directly(healthy, &format!("acquire -n -t 1h {all}")));
         regions.servers[2].pause();
-        let line = format!("acquire {PATIENT} -w 60s -t 1h --slots 4 job");
-        let waiters: [Running; 4] = std::array::from_fn(|_| regions.spawn(&line));
-        wait_until("all are waiting", SOON, || {
-            healthy.iter().map(Server::waiters).sum::<u64>() == waiters.len() as u64
-        });
-        call_directly(healthy, &format!("release --token {old} {all}")).expect_status(0);
-        let released = Instant::now();
-        watch_until("all slots are taken", || {
-            slots_with(&healthy[0], |value| !value.contains(&old)) == SLOTS
-        });
-        stalls::assert_within("taking the slots", released, 3 * PROMPTLY);
-        for mut waiter in waiters {
-            let token = token_of(waiter.finish());
-            assert_eq!(slots_with(&healthy[0], |value| value.contains(&token)).len(), 1);
-        }
-        Some(())
+        stalls::until_conclusive(|| assert_waiters_take_slots_promptly(&regions))
     });
+}
+
+/// Returns `None` after a split vote, as when an attempt arrives between the releases on the two
+/// healthy servers. Only the hung server could decide that vote, so the attempt must time out.
+fn assert_waiters_take_slots_promptly(regions: &Regions) -> Option<()> {
+    let (healthy, all) = (&regions.servers[..2], "job:slot:1 job:slot:2 job:slot:3 job:slot:4");
+    for server in healthy {
+        server.redis.send(&["FLUSHALL"]);
+    }
+    let old = token_of(call_directly(healthy, &format!("acquire -n -t 1h {all}")));
+    let (line, dir) = (format!("acquire {PATIENT} -w 60s -t 1h --slots 4 job"), JobDir::new());
+    let waiters: [Running; 4] = std::array::from_fn(|_| {
+        let run = Run::without_url(line.split_whitespace());
+        regions.start_run(run.env("REDLOCK_RUN_DEBUG_LOG", dir.path().join("log")))
+    });
+    wait_until("all are waiting", SOON, || {
+        healthy.iter().map(Server::waiters).sum::<u64>() == waiters.len() as u64
+    });
+    call_directly(healthy, &format!("release --token {old} {all}")).expect_status(0);
+    let released = Instant::now();
+    watch_until("all slots are taken", || {
+        slots_with(&healthy[0], |value| !value.contains(&old)) == SLOTS
+    });
+    let (took, stalled) = (released.elapsed(), stalls::since(released));
+    for mut waiter in waiters {
+        let token = token_of(waiter.finish());
+        assert_eq!(slots_with(&healthy[0], |value| value.contains(&token)).len(), 1);
+    }
+    let grants = dir.read("log").matches("reply 'taken'").count();
+    if grants > SLOTS.len() * healthy.len() {
+        return None;
+    }
+    assert_eq!(grants, SLOTS.len() * healthy.len());
+    let late = took.saturating_sub(3 * PROMPTLY);
+    stalls::assert_in_time(&format!("taking the slots took {took:?}"), late, stalled);
+    Some(())
 }
 
 #[test]
