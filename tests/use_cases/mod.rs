@@ -26,8 +26,14 @@ mod process_1;
 mod prometheus;
 /// The queue example.
 mod queue;
+/// A host for the queue example, whose redis-cli logs its arguments.
+mod queue_host;
 /// The queue example's login, and who can see its password.
 mod queue_login;
+/// The queue example with TLS and the manual's ACL user.
+mod queue_secured;
+/// The queue example with tasks that hang.
+mod queue_time_limit;
 /// The examples under real CI runners and with real jobs. Only `make test-real` runs these tests.
 mod real_programs;
 /// A daemon with `--standby`: hand-overs, and what monitoring says of them.

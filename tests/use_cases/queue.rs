@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal::SIGKILL;
 
 use super::examples::{example, queue_script};
+use crate::support::cluster::Cluster;
 use crate::support::jobs::write_executable;
 use crate::support::rng::Rng;
 use crate::support::wait::{SOON, wait_until};
@@ -212,6 +213,25 @@ fn a_worker_does_a_task_once_if_redis_cli_reads_the_same_database() {
         });
         assert_eq!(dir.read("started"), "c 1", "{suffix}");
     }
+}
+
+/// The list and the results are in different slots, so no task could ever be finished.
+#[test]
+fn a_worker_refuses_a_cluster_before_any_task_runs() {
+    if tools::find("redis-cli").is_none() {
+        return;
+    }
+    let (cluster, dir) = (Cluster::start(0), JobDir::new());
+    let owner = &cluster.servers[cluster.initial_master_of("tasks")];
+    push(owner, &["c 1".into()]);
+    for server in &cluster.servers {
+        let run = queue_script("worker", &["sh", "-c", "echo $0 >>started"]).in_dir(dir.path());
+        let mut worker = run.env("REDLOCK_RUN_URL", server.tcp_url()).spawn();
+        wait_until("the worker stops", SOON, || worker.status().is_some() || dir.has("started"));
+        assert!(!dir.has("started"), "a task ran");
+        worker.finish().stderr_contains("Redis Cluster is not supported").expect_status(1);
+    }
+    assert_eq!(owner.redis.query::<Vec<String>>(&["LRANGE", "tasks", "0", "-1"]), ["c 1"]);
 }
 
 #[test]

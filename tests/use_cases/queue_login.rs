@@ -4,86 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::examples::{example, queue_script};
-use crate::support::flavour::Flavour;
+use super::queue_host::{Queue, SECRET, address, server_for};
 use crate::support::jobs::write_executable;
-use crate::support::run::path_with_the_program;
-use crate::support::wait::{SOON, wait_until};
-use crate::support::{JobDir, Run, Running, Server, tools};
-
-/// The start of every password. No URL escapes this part.
-const SECRET: &str = "s3cret";
-
-/// A server with one task, and a host on which redis-cli logs its arguments.
-struct Queue {
-    server: Server,
-    dir: JobDir,
-}
-
-impl Queue {
-    /// Returns `None` if the test is skipped.
-    fn new(user: &str, password: &str) -> Option<Self> {
-        let cli = tools::find("redis-cli")?;
-        if !Flavour::Redis6_2.needed_to("run BLMOVE for an ACL user") {
-            return None;
-        }
-        let (server, dir) = (server_for(user, password), JobDir::new());
-        let log = dir.path().join("arguments");
-        let wrapper = format!(
-            "#!/bin/sh\nprintf '%s\\n' \"$*\" >>'{}'\nexec '{}' \"$@\"\n",
-            log.display(),
-            cli.display()
-        );
-        write_executable(&dir.path().join("redis-cli"), &wrapper, 0o755);
-        server.redis.send(&["RPUSH", "tasks", "customer-7 invoice"]);
-        Some(Self { server, dir })
-    }
-
-    /// Prepares `run` for this host. `HOST` in `url` stands for the server's address.
-    fn on_host(&self, run: Run, url: &str) -> Run {
-        run.env("PATH", format!("{}:{}", self.dir.path().display(), path_with_the_program()))
-            .env("REDLOCK_RUN_URL", url.replace("HOST", &address(&self.server)))
-            .in_dir(self.dir.path())
-    }
-
-    fn worker(&self, url: &str) -> Run {
-        self.on_host(queue_script("worker", &["sh", "-c", "env >environment"]), url)
-    }
-
-    /// Waits until the task is done, and returns the environment that its program had.
-    fn await_task(&self, worker: &mut Running) -> String {
-        wait_until("the task is done", SOON, || {
-            assert!(worker.status().is_none(), "{}", worker.stderr_so_far());
-            self.server.redis.exists("tasks:results")
-        });
-        self.dir.read("environment")
-    }
-
-    /// Asserts that redis-cli ran each of `scripts`, and never had the password as an argument.
-    #[track_caller]
-    fn assert_password_is_hidden(&self, scripts: &[&str]) {
-        let calls = self.dir.read("arguments");
-        assert!(scripts.iter().all(|script| calls.contains(script)), "{calls}");
-        assert!(!calls.contains(SECRET), "redis-cli got the password as an argument:\n{calls}");
-    }
-
-    /// Asserts that `worker` does the task without exposing the password.
-    #[track_caller]
-    fn assert_works(&self, worker: Run) {
-        self.await_task(&mut worker.spawn());
-        self.assert_password_is_hidden(&["next-lock.lua", "oldest-task.lua", "finish.lua"]);
-    }
-}
-
-/// A server on which `password` is valid only for `user`.
-fn server_for(user: &str, password: &str) -> Server {
-    let server = Server::start_on_port_with_password(&["--requirepass", "admin"], Some("admin"));
-    server.redis.send(&["ACL", "SETUSER", user, "on", &format!(">{password}"), "~*", "+@all"]);
-    server
-}
-
-fn address(server: &Server) -> String {
-    format!("127.0.0.1:{}", server.port())
-}
+use crate::support::{Run, downloads};
 
 #[test]
 fn a_worker_passes_no_password_from_the_url_as_an_argument() {
@@ -131,10 +54,38 @@ fn an_acl_user_can_have_its_password_in_a_variable() {
     }
 }
 
+/// Valkey's client prefers `VALKEYCLI_AUTH`, which redlock-run does not read. This version crashes
+/// after `--eval`, so it cannot run a whole worker.
+#[test]
+fn valkeycli_auth_does_not_override_the_login() {
+    let Some(valkey) = downloads::server("valkey-9.0") else { return };
+    let Some(queue) = Queue::new("default", SECRET) else { return };
+    queue.install_client(&valkey.with_file_name("valkey-cli"));
+    let functions = example("queue/redis.sh").display().to_string();
+    for (url, name, value) in [
+        ("redis://:s3cret@HOST", "REDISCLI_AUTH", "other"),
+        ("redis://HOST", "REDLOCK_RUN_PASSWORD", SECRET),
+        ("redis://HOST", "REDISCLI_AUTH", SECRET),
+    ] {
+        let run = Run::of("sh", ["-c", r#". "$0"; redis LLEN tasks"#, &functions]);
+        let run = queue.on_host(run, url).env(name, value).env("VALKEYCLI_AUTH", "other");
+        run.finish().stdout("1\n").expect_status(0);
+    }
+}
+
 #[test]
 fn the_login_leaves_the_programs_variables_alone() {
     // The lowercase names are those that the login uses.
-    let own = ["REDISCLI_AUTH", "login", "password", "reason", "rest", "server", "user"];
+    let own = [
+        "REDISCLI_AUTH",
+        "VALKEYCLI_AUTH",
+        "login",
+        "password",
+        "reason",
+        "rest",
+        "server",
+        "user",
+    ];
     let Some(queue) = Queue::new("default", SECRET) else { return };
     let run = queue.worker("redis://:s3cret@HOST");
     let run = own.iter().fold(run, |run, name| run.env(name, "mine"));
