@@ -5,7 +5,7 @@ use super::queue_host::Queue;
 use crate::support::jobs::write_executable;
 use crate::support::run::path_with_the_program;
 use crate::support::wait::{SOON, wait_until};
-use crate::support::{Run, Server};
+use crate::support::{Run, Running, Server};
 
 /// Hangs if the task ends with `hang`.
 const WORK: &str = r#"echo "$0" >>started; case $0 in *hang) sleep 600 ;; esac; echo "$0""#;
@@ -30,7 +30,7 @@ fn tasks_that_time_out_hold_back_only_their_customers() {
     let held_back = ["a private hang", "a later", "b%s private hang", "b%s later"];
     let Some(queue) = queue_with(&[&held_back[..], &["c 1"]].concat()) else { return };
     let workers = [(); 2].map(|()| worker(&queue).env("QUEUE_TIME_LIMIT", "2s").spawn());
-    let log = || workers.iter().map(|worker| worker.stderr_so_far()).collect::<String>();
+    let log = || workers.iter().map(Running::stderr_so_far).collect::<String>();
     wait_until("the other customer is served", SOON, || list(&queue, "tasks:results") == ["c 1"]);
     for customer in ["a", "b%s"] {
         let line = format!("worker: a task for {customer} timed out (exit code 124)\n");
