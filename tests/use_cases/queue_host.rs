@@ -50,6 +50,7 @@ impl Queue {
 
     /// Prepares `run` for this host. `HOST` in `url` stands for the server's address.
     pub(super) fn on_host(&self, run: Run, url: &str) -> Run {
+        // A TLS server has no plain port, so look up the address only if the URL needs it.
         let url = match url.split_once("HOST") {
             Some((before, after)) => format!("{before}{}{after}", address(&self.server)),
             None => url.to_owned(),
@@ -63,12 +64,14 @@ impl Queue {
         self.on_host(queue_script("worker", &["sh", "-c", "env >environment"]), url)
     }
 
+    /// The entries of the list `name`.
+    pub(super) fn list(&self, name: &str) -> Vec<String> {
+        self.server.redis.query(&["LRANGE", name, "0", "-1"])
+    }
+
     /// Waits until the task is done, and returns the environment that its program had.
     pub(super) fn await_task(&self, worker: &mut Running) -> String {
-        wait_until("the task is done", SOON, || {
-            assert!(worker.status().is_none(), "{}", worker.stderr_so_far());
-            self.server.redis.exists("tasks:results")
-        });
+        run_until(worker, "the task is done", || self.server.redis.exists("tasks:results"));
         self.dir.read("environment")
     }
 
@@ -86,6 +89,15 @@ impl Queue {
         self.await_task(&mut worker.spawn());
         self.assert_password_is_hidden(&["next-lock.lua", "oldest-task.lua", "finish.lua"]);
     }
+}
+
+/// Waits until `condition` holds. Panics if `worker` exits first.
+#[track_caller]
+pub(super) fn run_until(worker: &mut Running, what: &str, condition: impl Fn() -> bool) {
+    wait_until(what, SOON, || {
+        assert_eq!(worker.status(), None, "{}", worker.stderr_so_far());
+        condition()
+    });
 }
 
 /// A server on which `password` is valid only for `user`.

@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use super::examples::{example, queue_script};
-use super::queue_host::{Queue, SECRET};
-use crate::command_line::documentation::code_below;
+use super::examples::{queue_script, text_after};
+use super::queue_host::{Queue, SECRET, run_until};
+use crate::command_line::documentation::inline_code;
 use crate::support::certificates::Certificates;
-use crate::support::wait::{SOON, wait_until};
 use crate::support::{Run, Server};
 
 const LIST: &str = "jobs:tasks";
@@ -29,8 +28,8 @@ impl Secured {
         let certificates = Certificates::make()?;
         let (server, url) = certificates.server("elsewhere", &["--tls-auth-clients", "yes"]);
         let queue = Queue::on(server)?;
-        grant(&queue.server, &manual());
-        grant(&queue.server, &fs::read_to_string(example("queue/worker")).expect("the example"));
+        grant(&queue.server, &manuals_user());
+        grant(&queue.server, &headers_permissions());
         queue.server.redis.send(&[&["RPUSH", LIST], tasks].concat());
         Some(Self { queue, certificates, url: url.replace("://", "://jobs@") })
     }
@@ -52,34 +51,21 @@ impl Secured {
     fn worker(&self) -> Run {
         self.worker_with(str::to_owned)
     }
-
-    fn list(&self, name: &str) -> Vec<String> {
-        self.queue.server.redis.query(&["LRANGE", name, "0", "-1"])
-    }
 }
 
-/// The code in the manual's setup.
-fn manual() -> String {
-    code_below("docs/redis/tls-and-acl.md", "A complete setup").join("\n")
+/// The manual's command that creates the user.
+fn manuals_user() -> String {
+    inline_code("docs/redis/tls-and-acl.md", "A complete setup", "ACL SETUSER jobs ")
 }
 
-/// Sends each `ACL SETUSER jobs` line in `text` to `server`.
-fn grant(server: &Server, text: &str) {
-    let lines = text.lines().map(|line| line.trim_start_matches(['#', ' ']));
-    for line in lines.filter(|line| line.starts_with("ACL SETUSER jobs ")) {
-        server.redis.send(&line.replace("PASSWORD", SECRET).split(' ').collect::<Vec<_>>());
-    }
+/// The command in the worker's header that adds the queue's permissions.
+fn headers_permissions() -> String {
+    format!("ACL SETUSER {}", text_after("queue/worker", "ACL SETUSER"))
 }
 
-/// Runs `worker` until `is_done`, and returns its stderr.
-#[track_caller]
-fn run_until(worker: Run, is_done: impl Fn() -> bool) -> String {
-    let mut worker = worker.spawn();
-    wait_until("the worker is done", SOON, || {
-        assert!(worker.status().is_none(), "{}", worker.stderr_so_far());
-        is_done()
-    });
-    worker.stderr_so_far()
+/// Sends an `ACL SETUSER` command, with the tests' password.
+fn grant(server: &Server, command: &str) {
+    server.redis.send(&command.replace("PASSWORD", SECRET).split(' ').collect::<Vec<_>>());
 }
 
 /// Sets all TLS variables to `value`.
@@ -92,20 +78,25 @@ fn with_tls_variables(run: Run, value: &str) -> Run {
 fn the_manuals_user_does_tasks_over_mutual_tls_and_gets_past_one_that_fails() {
     let Some(secured) = Secured::new(&["stuck 1", "stuck 2", "c 1", "c 2"]) else { return };
     let Queue { server, dir } = &secured.queue;
-    let log = run_until(secured.worker(), || secured.list(RESULTS).len() == 2);
-    assert_eq!(secured.list(RESULTS), ["c 1", "c 2"]);
-    assert_eq!(secured.list(LIST), ["stuck 1", "stuck 2"]);
+    let mut worker = secured.worker().spawn();
+    run_until(&mut worker, "two tasks are done", || secured.queue.list(RESULTS).len() == 2);
+    assert_eq!(secured.queue.list(RESULTS), ["c 1", "c 2"]);
+    assert_eq!(secured.queue.list(LIST), ["stuck 1", "stuck 2"]);
     let started = dir.read("started");
     assert_eq!(
         started.lines().filter(|task| *task != "stuck 1").collect::<Vec<_>>(),
         ["c 1", "c 2"]
     );
+    let log = worker.stderr_so_far();
     assert_eq!(log.lines().next(), Some("do-task: a task for stuck failed with exit code 1"));
     assert!(log.lines().all(|line| line.starts_with("do-task: a task for stuck")), "{log}");
 
     // Only an idle worker needs BLMOVE.
+    drop(worker);
     server.redis.send(&["DEL", LIST]);
-    assert_eq!(run_until(secured.worker(), || server.redis.calls("blmove") > 0), "");
+    let mut worker = secured.worker().spawn();
+    run_until(&mut worker, "the worker is idle", || server.redis.calls("blmove") > 0);
+    assert_eq!(worker.stderr_so_far(), "");
 
     let denials: Vec<redis::Value> = server.redis.query(&["ACL", "LOG"]);
     assert_eq!(denials, []);
@@ -122,8 +113,8 @@ fn a_worker_stops_if_its_user_is_left_with_only_the_manuals_permissions() {
     let Some(secured) = Secured::new(&["c 1"]) else { return };
     let server = &secured.queue.server;
     let mut worker = secured.worker().spawn();
-    wait_until("the worker is idle", SOON, || server.redis.calls("blmove") > 0);
-    grant(server, &manual().replace("jobs on", "jobs nocommands on"));
+    run_until(&mut worker, "the worker is idle", || server.redis.calls("blmove") > 0);
+    grant(server, &manuals_user().replace("jobs on", "jobs nocommands on"));
     worker.finish().stderr_contains("stopping, because Redis refuses").expect_status(1);
 }
 
@@ -132,8 +123,9 @@ fn a_worker_stops_if_its_user_is_left_with_only_the_manuals_permissions() {
 fn tls_variables_may_have_the_whitespace_and_quotes_that_redlock_run_accepts() {
     for form in ["VALUE\r", " \"VALUE\" ", "'VALUE'"] {
         let Some(secured) = Secured::new(&["c 1"]) else { return };
-        let worker = secured.worker_with(|value| form.replace("VALUE", value));
-        assert_eq!(run_until(worker, || secured.list(RESULTS) == ["c 1"]), "", "{form:?}");
+        let mut worker = secured.worker_with(|value| form.replace("VALUE", value)).spawn();
+        run_until(&mut worker, "the task is done", || secured.queue.list(RESULTS) == ["c 1"]);
+        assert_eq!(worker.stderr_so_far(), "", "{form:?}");
     }
 }
 
@@ -157,7 +149,7 @@ fn a_wrong_ca_stops_the_worker_before_any_task_runs() {
     let worker = secured.worker().env("REDLOCK_RUN_CACERT", other).env("SSL_CERT_FILE", "my ca");
     worker.finish().stderr_contains("certificate").expect_status(1);
     assert!(!secured.queue.dir.has("started"));
-    assert_eq!(secured.list(LIST), ["c 1"]);
+    assert_eq!(secured.queue.list(LIST), ["c 1"]);
 }
 
 /// A redis-cli that was built without TLS rejects these options.

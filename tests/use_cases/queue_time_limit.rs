@@ -1,7 +1,7 @@
 //! `QUEUE_TIME_LIMIT` in `examples/queue`.
 
 use super::examples::queue_script;
-use super::queue_host::Queue;
+use super::queue_host::{Queue, run_until};
 use crate::support::jobs::write_executable;
 use crate::support::run::path_with_the_program;
 use crate::support::wait::{SOON, wait_until};
@@ -21,17 +21,13 @@ fn worker(queue: &Queue) -> Run {
     queue.on_host(queue_script("worker", &["sh", "-c", WORK]), "redis://HOST")
 }
 
-fn list(queue: &Queue, name: &str) -> Vec<String> {
-    queue.server.redis.query(&["LRANGE", name, "0", "-1"])
-}
-
 #[test]
 fn tasks_that_time_out_hold_back_only_their_customers() {
     let held_back = ["a private hang", "a later", "b%s private hang", "b%s later"];
     let Some(queue) = queue_with(&[&held_back[..], &["c 1"]].concat()) else { return };
     let workers = [(); 2].map(|()| worker(&queue).env("QUEUE_TIME_LIMIT", "2s").spawn());
     let log = || workers.iter().map(Running::stderr_so_far).collect::<String>();
-    wait_until("the other customer is served", SOON, || list(&queue, "tasks:results") == ["c 1"]);
+    wait_until("the other customer is served", SOON, || queue.list("tasks:results") == ["c 1"]);
     for customer in ["a", "b%s"] {
         let line = format!("worker: a task for {customer} timed out (exit code 124)\n");
         wait_until(&line, SOON, || log().contains(&line));
@@ -42,7 +38,7 @@ fn tasks_that_time_out_hold_back_only_their_customers() {
     assert_eq!(attempts("later"), 0);
     assert!(!log().contains("private"), "{}", log());
     // Either customer can come first, but the sort keeps each customer's order.
-    let mut left = list(&queue, "tasks");
+    let mut left = queue.list("tasks");
     left.sort_by_key(|task| task.starts_with('b'));
     assert_eq!(left, held_back);
 }
@@ -55,9 +51,8 @@ fn a_timeout_does_not_kill_a_worker_whose_log_is_a_closed_pipe() {
     let unused = tempfile::tempfile().expect("a file");
     let run = worker(&queue).env("QUEUE_TIME_LIMIT", "1s");
     let mut worker = run.spawn_with_stderr(log.into(), unused);
-    wait_until("the other customer is served", SOON, || {
-        assert_eq!(worker.status(), None);
-        list(&queue, "tasks:results") == ["c 1"]
+    run_until(&mut worker, "the other customer is served", || {
+        queue.list("tasks:results") == ["c 1"]
     });
 }
 
@@ -90,6 +85,6 @@ fn an_invalid_limit_stops_the_worker_before_any_task_runs() {
         wait_until("the worker stops", SOON, || worker.status().is_some() || has_started());
         assert!(!has_started(), "a task ran with the limit {limit:?}");
         worker.finish().stderr_contains("--time-limit").expect_status(1);
-        assert_eq!(list(&queue, "tasks"), ["c 1"]);
+        assert_eq!(queue.list("tasks"), ["c 1"]);
     }
 }
