@@ -91,6 +91,8 @@ mod steps;
 mod stray_commands;
 /// A step with `--token` is judged by its token.
 mod token_steps;
+/// The hints for a config file or password file that cannot be read.
+mod unreadable_files;
 /// The forms and precedence of Redis addresses.
 mod url;
 /// Hints for common mistakes on the command line.
