@@ -28,6 +28,8 @@ mod prometheus;
 mod queue;
 /// A host for the queue example, whose redis-cli logs its arguments.
 mod queue_host;
+/// What the queue example logs about a task that is not finished.
+mod queue_log;
 /// The queue example's login, and who can see its password.
 mod queue_login;
 /// The queue example with TLS and the manual's ACL user.

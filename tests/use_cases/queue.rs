@@ -21,7 +21,7 @@ sleep 0.02
 echo "$1"
 "#;
 
-fn push(server: &Server, tasks: &[String]) {
+pub(super) fn push(server: &Server, tasks: &[String]) {
     let words = ["RPUSH", "tasks"].into_iter().chain(tasks.iter().map(String::as_str));
     server.redis.send(&words.collect::<Vec<_>>());
 }
@@ -31,7 +31,7 @@ fn start_worker(server: &Server, dir: &JobDir) -> Running {
     run.env("REDLOCK_RUN_TTL", "3s").in_dir(dir.path()).spawn()
 }
 
-fn results(server: &Server) -> Vec<String> {
+pub(super) fn results(server: &Server) -> Vec<String> {
     server.redis.query(&["LRANGE", "tasks:results", "0", "-1"])
 }
 
@@ -82,43 +82,6 @@ fn two_customers_that_fail_slowly_do_not_starve_a_worker() {
     push(&server, &["a 1", "b 1", "a 2", "c 1"].map(String::from));
     let _worker = start_worker(&server, &dir);
     wait_until("the last task is done", SOON, || server.redis.exists("tasks:results"));
-}
-
-#[test]
-fn each_failed_attempt_is_logged_without_the_task_or_its_output() {
-    if tools::find("redis-cli").is_none() {
-        return;
-    }
-    let (server, dir) = (Server::start_on_port(&[]), JobDir::new());
-    // The first two attempts exit with codes 2 and 1.
-    let work =
-        "#!/bin/sh\nprintf '%s\\n' \"$1\" | tee -a started\nexit $((3 - $(wc -l <started)))\n";
-    write_executable(&dir.path().join("work"), work, 0o755);
-    let task = r"c%s\n7 S3cret";
-    push(&server, &[task.into()]);
-    let run = queue_script("worker", &["./work"]).env("REDLOCK_RUN_URL", server.tcp_url());
-    let worker = run.in_dir(dir.path()).spawn();
-    wait_until("the third attempt succeeds", SOON, || results(&server) == [task]);
-
-    let line = |code| format!("do-task: a task for c%s\\n7 failed with exit code {code}\n");
-    assert_eq!(worker.stderr_so_far(), line(2) + &line(1));
-    assert_eq!(worker.stdout_so_far(), "");
-}
-
-#[test]
-fn a_failed_task_still_pauses_if_the_log_is_a_closed_pipe() {
-    if tools::find("redis-cli").is_none() {
-        return;
-    }
-    let server = Server::start_on_port(&[]);
-    push(&server, &["c 1".into()]);
-    let (reader, log) = std::io::pipe().expect("a pipe");
-    drop(reader);
-    let run = queue_script("do-task", &["c", "false"]).env("REDLOCK_RUN_URL", server.tcp_url());
-    let started = Instant::now();
-    let status = run.into_command().stderr(log).status().expect("do-task starts");
-    assert_eq!(status.code(), Some(1), "{status}");
-    assert!(started.elapsed() >= Duration::from_secs(1));
 }
 
 #[test]
