@@ -1,6 +1,7 @@
 //! Runs every command in the documentation, and checks that links work and the reference is
 //! complete.
 
+mod acknowledgement;
 mod crontabs;
 pub(crate) mod deployments;
 mod long_locks;
