@@ -15,6 +15,7 @@ mod procedures;
 mod recipes;
 mod replicated_tls;
 mod secure_setup;
+mod self_checks;
 mod server_hints;
 mod shape;
 mod steps;
