@@ -30,7 +30,7 @@ const CLOSING_SECTIONS: &[(&str, &str)] = &[
 const SUBCOMMANDS_TEXT: &str = include_str!("subcommands.txt");
 
 /// When the manual page was last changed in substance.
-const LAST_CHANGE_DATE: &str = "2027-01-03";
+const LAST_CHANGE_DATE: &str = "2027-01-04";
 
 pub(super) fn render_man_page() -> Result<Vec<u8>> {
     let mut page = Vec::new();
