@@ -21,13 +21,15 @@ fn start_worker(server: &Server, dir: &JobDir, script: &str) -> Running {
     run.in_dir(dir.path()).spawn()
 }
 
-/// Asserts that `worker` has logged [`MAY_RUN_AGAIN`] once, and no other part of the task or its
-/// output. Both contain the secret.
+/// Asserts that [`TASK`] ran twice, and that `worker` logged [`MAY_RUN_AGAIN`] once. The secret,
+/// which is in both the task and its output, must not be logged.
 #[track_caller]
-fn assert_only_the_customer_is_logged(worker: &Running) {
+fn assert_ran_twice_and_logged_only_the_customer(worker: &Running, dir: &JobDir) {
+    assert_eq!(dir.read("started"), [TASK; 2].join("\n"));
+    let (_, secret) = TASK.split_once(' ').expect("a task with two words");
     let log = worker.stderr_so_far();
     assert_eq!(log.matches(MAY_RUN_AGAIN).count(), 1, "{log}");
-    assert!(!log.contains("S3cret"), "{log}");
+    assert!(!log.contains(secret), "{log}");
     assert_eq!(worker.stdout_so_far(), "");
 }
 
@@ -64,8 +66,7 @@ fn a_task_that_finishes_while_redis_restarts_is_logged_before_it_runs_again() {
     // If Redis was too slow to receive the release, the first attempt's lock has to expire.
     wait_until("the second attempt is stored", 3 * SOON, || results(&server) == [TASK]);
 
-    assert_eq!(dir.read("started"), [TASK; 2].join("\n"));
-    assert_only_the_customer_is_logged(&worker);
+    assert_ran_twice_and_logged_only_the_customer(&worker, &dir);
 }
 
 #[test]
@@ -80,8 +81,7 @@ fn a_task_with_an_oversized_result_is_logged_before_it_runs_again() {
     let worker = start_worker(&server, &dir, script);
     wait_until("the second attempt is stored", SOON, || results(&server) == [TASK]);
 
-    assert_eq!(dir.read("started"), [TASK; 2].join("\n"));
-    assert_only_the_customer_is_logged(&worker);
+    assert_ran_twice_and_logged_only_the_customer(&worker, &dir);
 }
 
 #[test]
