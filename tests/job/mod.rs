@@ -6,6 +6,8 @@ mod as_if_bare;
 mod clean_up;
 /// Commands that only ask a service to do the work.
 mod clients;
+/// `/proc/1/fd` while redlock-run is the first process of a container.
+mod container_streams;
 /// Runs as the first process of a container.
 mod containers;
 /// Which processes in other sessions survive when the job is asked to end.
