@@ -2,6 +2,7 @@
 //! complete.
 
 mod acknowledgement;
+mod branches;
 mod crontabs;
 pub(crate) mod deployments;
 mod long_locks;
