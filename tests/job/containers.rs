@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::libc;
-use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1};
+use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGWINCH};
 
 use crate::support::container::{self, inner_pid};
 use crate::support::job_dir::{BYSTANDER, guard_of, untouched};
@@ -129,6 +129,26 @@ fn signals_from_inside_the_container_end_the_job() {
     dir.one("sleep");
     signal_from_inside(&process_1(&dir), "TERM");
     run.finish().expect_status(143);
+}
+
+/// The containers guide recommends an init for such a job.
+#[test]
+fn process_1_ignores_kill_1_from_its_job_and_keeps_the_lock() {
+    if !container::possible() {
+        return;
+    }
+    let server = Server::start();
+    let dir = JobDir::new();
+    let gate = Gate::new(&server);
+    let script = format!("trap 'echo alive' WINCH; kill 1 && echo sent; {}; exit 5", gate.wait());
+    let mut run = spawn_as_init(&server, &dir, &[], &script);
+    run.wait_for_stdout("sent\n");
+    // WINCH has a higher number than TERM and is sent later, so it cannot overtake TERM.
+    process_1(&dir).signal(SIGWINCH);
+    run.wait_for_stdout("alive\n");
+    assert!(server.redis.exists(KEY));
+    gate.open();
+    run.finish().stdout("sent\nalive\n").expect_status(5);
 }
 
 /// There is no job to forward the signal to yet, and default actions do not apply to process 1.
