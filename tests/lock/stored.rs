@@ -8,7 +8,7 @@ use crate::support::wait::SOON;
 use crate::support::{JobDir, Outcome, Run, Server, stalls, wait_until};
 
 /// What each release stores: lines of case, key and value.
-const RELEASES: [&str; 25] = [
+const RELEASES: [&str; 26] = [
     include_str!("../fixtures/stored-4078385"),
     include_str!("../fixtures/stored-4edfb1e"),
     include_str!("../fixtures/stored-c2c459a"),
@@ -37,6 +37,7 @@ const RELEASES: [&str; 25] = [
     include_str!("../fixtures/stored-ad02d213"),
     include_str!("../fixtures/stored-513e5bf2"),
     include_str!("../fixtures/stored-bf056389"),
+    include_str!("../fixtures/stored-1b2753d6"),
 ];
 
 /// Key and value of the case `name`, from each release that has it.
