@@ -6,9 +6,9 @@ use crate::support::{JobDir, Run, Server, container};
 
 const GUARD_OPTIONS: [&str; 2] = ["", "--no-guard"];
 
-/// Waits until PID 1 has released its inherited descriptors. It goes through them in ascending
-/// order, so descriptor 9 comes after the standard streams.
-const AWAIT_RELEASE: &str =
+/// Waits until PID 1 has replaced its inherited descriptors with `/dev/null`. They are replaced in
+/// ascending order, so descriptor 9 comes after the standard streams.
+const AWAIT_FD_REPLACEMENT: &str =
     r#"until [ "$(readlink /proc/1/fd/9)" = /dev/null ]; do sleep 0.02; done"#;
 
 /// A container whose entrypoint opens `file` on descriptor 9, runs `setup`, and then replaces
@@ -24,7 +24,7 @@ fn a_late_write_to_the_stdout_of_pid_1_reaches_the_log() {
         return;
     }
     let (server, dir) = (Server::start(), JobDir::new());
-    let job = format!("{AWAIT_RELEASE}; echo direct >>/proc/1/fd/1; echo linked >>app.log");
+    let job = format!("{AWAIT_FD_REPLACEMENT}; echo direct >>/proc/1/fd/1; echo linked >>app.log");
     for options in GUARD_OPTIONS {
         let run = entrypoint(&server, &dir, "ln -sf /proc/1/fd/1 app.log", options, &job);
         run.finish().stdout("direct\nlinked\n").expect_status(0);
@@ -38,7 +38,8 @@ fn a_late_write_to_the_stdin_of_pid_1_reaches_the_job() {
     }
     let server = Server::start();
     // The second line keeps `head` from blocking if the first is lost.
-    let job = format!("{AWAIT_RELEASE}; echo arrived >/proc/1/fd/0; echo lost >input; head -n 1");
+    let job =
+        format!("{AWAIT_FD_REPLACEMENT}; echo arrived >/proc/1/fd/0; echo lost >input; head -n 1");
     for options in GUARD_OPTIONS {
         let dir = JobDir::new();
         let run = entrypoint(&server, &dir, "mkfifo input; exec <>input", options, &job);
@@ -57,7 +58,7 @@ fn pid_1_closes_stdout_before_redis_answers_the_release() {
         let (server, dir) = (Server::start(), JobDir::new());
         let gate = Gate::new(&server);
         let options = format!("{guard_option} --ttl 10m --command-timeout 1m");
-        let job = format!("{AWAIT_RELEASE}; echo ready; {}; echo last", gate.wait());
+        let job = format!("{AWAIT_FD_REPLACEMENT}; echo ready; {}; echo last", gate.wait());
         let mut run = entrypoint(&server, &dir, "exec > >(cat; echo EOF)", &options, &job).spawn();
         run.wait_for_stdout("ready\n");
         server.pause();

@@ -21,23 +21,23 @@ fn alert(server: &Server) -> Outcome {
     Run::on(server, ["status", "--failed", "--overdue"]).finish()
 }
 
-fn server_with_a_failure() -> Server {
+fn server_with_a_failure(options: &[&str]) -> Server {
     let server = Server::start();
-    sh(&server, &[], "exit 3").finish().expect_status(3);
+    sh(&server, options, "exit 3").finish().expect_status(3);
     alert(&server).stdout_contains("last run exit 3").expect_status(1);
     server
 }
 
 #[test]
 fn it_clears_an_old_failure() {
-    let server = server_with_a_failure();
+    let server = server_with_a_failure(&[]);
     acknowledge(&server).finish().expect_status(0);
     alert(&server).expect_status(0);
 }
 
 #[test]
 fn it_leaves_the_failure_of_a_run_that_is_under_way() {
-    let server = server_with_a_failure();
+    let server = server_with_a_failure(&[]);
     let gate = Gate::new(&server);
     let mut next_run = sh(&server, &[], &format!("echo started; {}; exit 4", gate.wait())).spawn();
     next_run.wait_for_stdout("started");
@@ -56,9 +56,7 @@ fn it_leaves_the_failure_of_a_run_that_is_under_way() {
 /// Acknowledges a failure in a pool of three with `command`, and then expects `status` and
 /// `acquire` with a pattern to find `expected` slots.
 fn assert_slots_found_after(command: &str, expected: usize) {
-    let server = Server::start();
-    sh(&server, &["--slots", "3"], "exit 3").finish().expect_status(3);
-    alert(&server).stdout_contains("last run exit 3").expect_status(1);
+    let server = server_with_a_failure(&["--slots", "3"]);
     pasted(&server, command).finish().expect_status(0);
     alert(&server).expect_status(0);
 
@@ -74,10 +72,8 @@ fn assert_slots_found_after(command: &str, expected: usize) {
 #[test]
 fn with_the_option_for_a_pool_it_keeps_all_slots_visible() {
     let option = advice("--slots ").replace('N', "3");
-    assert_slots_found_after(
-        &advice("redlock-run ").replace("--key", &format!("{option} --key")),
-        3,
-    );
+    let command = advice("redlock-run ").replace("--key", &format!("{option} --key"));
+    assert_slots_found_after(&command, 3);
 }
 
 #[test]
